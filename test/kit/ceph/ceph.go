@@ -49,7 +49,12 @@ type Cluster struct{ world *rig.Rig }
 // Drivers and its CephCluster, as in deploy/recipes/rook-cluster.
 func Start(ctx context.Context, world *rig.Rig, patches ...string) (*Cluster, error) {
 	c := &Cluster{world}
-	if _, err := c.Shell(ctx, install, c.root(), rootOnNodes, "--values="+strings.Join(patches, ",")); err != nil {
+	keys, err := c.createKeys()
+	if err != nil {
+		return nil, err
+	}
+	args := append([]string{c.root(), rootOnNodes, "--values=" + strings.Join(patches, ",")}, keys...)
+	if _, err := c.Shell(ctx, install, args...); err != nil {
 		return nil, fmt.Errorf("installing Ceph: %w", err)
 	}
 	if _, err := c.run(ctx, "sh", "-ec", createPools); err != nil {
@@ -71,8 +76,9 @@ func FS(class *storagev1.StorageClass) {
 func setDriver(class *storagev1.StorageClass, kind string, parameters map[string]string) {
 	class.Provisioner, class.Parameters = Namespace+"."+kind+".csi.ceph.com", parameters
 	parameters["clusterID"] = Namespace
-	for _, call := range []string{"provisioner", "controller-expand", "controller-publish"} {
-		parameters["csi.storage.k8s.io/"+call+"-secret-name"] = "rook-csi-" + kind + "-provisioner"
+	users := map[string]string{"provisioner": "provisioner", "controller-expand": "provisioner", "controller-publish": "provisioner", "node-stage": "node"}
+	for call, user := range users {
+		parameters["csi.storage.k8s.io/"+call+"-secret-name"] = "rook-csi-" + kind + "-" + user
 		parameters["csi.storage.k8s.io/"+call+"-secret-namespace"] = Namespace
 	}
 }
@@ -91,7 +97,7 @@ func (c *Cluster) Shell(ctx context.Context, script string, args ...string) ([]b
 
 func (c *Cluster) root() string { return filepath.Join(c.world.StateDir(), "ceph") }
 
-// run runs a program of Ceph on the nodes' bridge, at an address that is no node's.
+// run runs a program of Ceph as its administrator on the nodes' bridge, at an address that is no node's.
 func (c *Cluster) run(ctx context.Context, command ...string) ([]byte, error) {
 	const enter = `mount --bind /dev "$0/dev"; mount -t proc proc "$0/proc"; exec chroot "$0" "$@"`
 	network := filepath.Join(c.world.Cluster.Dir(), "network")

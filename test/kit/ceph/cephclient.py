@@ -3,6 +3,7 @@
 import contextlib
 import errno
 import json
+import os
 import stat
 import sys
 
@@ -14,7 +15,15 @@ FIVE_YEARS = 5 * 365 * 24 * 3600.0
 
 
 def connect(**settings):
-    return rados.Rados(conffile="", conf=settings)
+    """Takes the user from CEPH_ARGS, as Ceph's programs do. The default is the administrator."""
+    settings.update(flag.removeprefix("--").split("=", 1) for flag in os.environ.get("CEPH_ARGS", "").split())
+    return rados.Rados(rados_id=settings.pop("id", "admin"), conffile="", conf=settings)
+
+
+@contextlib.contextmanager
+def filesystem():
+    with connect() as cluster, cephfs.LibCephFS(rados_inst=cluster) as mounted:
+        yield mounted
 
 
 @contextlib.contextmanager
@@ -95,18 +104,18 @@ def serve_image(name, directory):
 
 
 def create_directory(path):
-    with cephfs.LibCephFS(conffile="") as fs, contextlib.suppress(cephfs.ObjectExists):
+    with filesystem() as fs, contextlib.suppress(cephfs.ObjectExists):
         fs.mkdir(path, 0o755)
 
 
 def remove_directory(path):
     """Like Ceph's manager, this moves the volume aside. Nothing purges it."""
-    with cephfs.LibCephFS(conffile="") as fs, contextlib.suppress(cephfs.ObjectNotFound):
+    with filesystem() as fs, contextlib.suppress(cephfs.ObjectNotFound):
         fs.rename(path, path + ".deleted")
 
 
 def read_file(path):
-    with cephfs.LibCephFS(conffile="") as fs:
+    with filesystem() as fs:
         sys.stdout.buffer.write(fs.read(fs.open(path, "r"), 0, fs.stat(path).st_size))
 
 

@@ -12,26 +12,26 @@ import (
 // cephFS mounts a directory with ceph-fuse. As in ceph-csi, nothing checks whether another node has it mounted.
 type cephFS struct{ clients fuseClients }
 
-func (*cephFS) create(ctx context.Context, id string, _ int64) error {
-	return do(ctx, "cephclient", "create_directory", "/"+id)
+func (*cephFS) create(ctx context.Context, u user, id string, _ int64) error {
+	return u.do(ctx, "cephclient", "create_directory", "/"+id)
 }
 
-func (*cephFS) remove(ctx context.Context, id string) error {
-	return do(ctx, "cephclient", "remove_directory", "/"+id)
+func (*cephFS) remove(ctx context.Context, u user, id string) error {
+	return u.do(ctx, "cephclient", "remove_directory", "/"+id)
 }
 
-func (c *cephFS) mount(ctx context.Context, id, path string) error {
-	return c.clients.start(ctx, path, "ceph-fuse", "-f", "--mon-host-override="+firstMonitor(ctx, onThisNode), "-r", "/"+id)
+func (c *cephFS) mount(ctx context.Context, u user, id, path string) error {
+	return c.clients.start(ctx, u, path, "ceph-fuse", "-f", "--mon-host-override="+firstMonitor(ctx, onThisNode), "-r", "/"+id)
 }
 
 func (c *cephFS) unmount(_, path string) error { return c.clients.stop(path) }
 
-func (*cephFS) evict(ctx context.Context, ranges []netip.Prefix) error {
+func (*cephFS) evict(ctx context.Context, u user, ranges []netip.Prefix) error {
 	var sessions []struct {
 		ID     int
 		Entity struct{ Addr struct{ Addr netip.AddrPort } }
 	}
-	out, err := run(ctx, "ceph", "tell", "mds.0", "client", "ls")
+	out, err := u.run(ctx, "ceph", "tell", "mds.0", "client", "ls")
 	if err == nil {
 		err = json.Unmarshal(out, &sessions)
 	}
@@ -42,7 +42,7 @@ func (*cephFS) evict(ctx context.Context, ranges []netip.Prefix) error {
 		if !slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Contains(session.Entity.Addr.Addr.Addr()) }) {
 			continue
 		}
-		if err := do(ctx, "ceph", "tell", "mds.0", "client", "evict", "id="+strconv.Itoa(session.ID)); err != nil {
+		if err := u.do(ctx, "ceph", "tell", "mds.0", "client", "evict", "id="+strconv.Itoa(session.ID)); err != nil {
 			return err
 		}
 	}

@@ -9,12 +9,12 @@ import (
 
 // backend is RBD or CephFS. A volume's ID is the name of its image or directory.
 type backend interface {
-	create(ctx context.Context, id string, bytes int64) error
-	remove(ctx context.Context, id string) error
-	mount(ctx context.Context, id, path string) error
+	create(ctx context.Context, u user, id string, bytes int64) error
+	remove(ctx context.Context, u user, id string) error
+	mount(ctx context.Context, u user, id, path string) error
 	unmount(id, path string) error
 	// evict ends the sessions of the clients in the ranges.
-	evict(ctx context.Context, ranges []netip.Prefix) error
+	evict(ctx context.Context, u user, ranges []netip.Prefix) error
 }
 
 type identity struct {
@@ -63,11 +63,11 @@ func (c controller) CreateVolume(ctx context.Context, r *csi.CreateVolumeRequest
 	} else {
 		volume.VolumeContext["subvolumeName"] = r.GetName()
 	}
-	return &csi.CreateVolumeResponse{Volume: volume}, c.volumes.create(ctx, r.GetName(), volume.GetCapacityBytes())
+	return &csi.CreateVolumeResponse{Volume: volume}, c.volumes.create(ctx, r.GetSecrets(), r.GetName(), volume.GetCapacityBytes())
 }
 
 func (c controller) DeleteVolume(ctx context.Context, r *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
-	return &csi.DeleteVolumeResponse{}, c.volumes.remove(ctx, r.GetVolumeId())
+	return &csi.DeleteVolumeResponse{}, c.volumes.remove(ctx, r.GetSecrets(), r.GetVolumeId())
 }
 
 // ControllerPublishVolume grants nothing: every node can always reach every volume.

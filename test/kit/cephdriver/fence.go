@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -9,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/emptypb"
 
@@ -33,10 +36,10 @@ func (f fence) Fence(ctx context.Context, r csiaddons.Request) error {
 	if err != nil {
 		return err
 	}
-	if err := f.volumes.evict(ctx, ranges); err != nil {
+	if err := f.volumes.evict(ctx, r.Secrets, ranges); err != nil {
 		return err
 	}
-	return changeBlocklist(ctx, "add", ranges)
+	return changeBlocklist(ctx, r.Secrets, "add", ranges)
 }
 
 func (fence) Unfence(ctx context.Context, r csiaddons.Request) error {
@@ -44,7 +47,7 @@ func (fence) Unfence(ctx context.Context, r csiaddons.Request) error {
 	if err != nil {
 		return err
 	}
-	return changeBlocklist(ctx, "rm", ranges)
+	return changeBlocklist(ctx, r.Secrets, "rm", ranges)
 }
 
 func (fence) Fenced(context.Context, csiaddons.Request) ([]string, error) {
@@ -65,17 +68,21 @@ func rangesOf(r csiaddons.Request) (ranges []netip.Prefix, err error) {
 	return ranges, checkRequest(r.Parameters, r.Secrets)
 }
 
-func changeBlocklist(ctx context.Context, operation string, ranges []netip.Prefix) error {
+func changeBlocklist(ctx context.Context, u user, operation string, ranges []netip.Prefix) error {
 	args := []string{"change_blocklist", operation}
 	for _, r := range ranges {
 		args = append(args, r.String())
 	}
-	return do(ctx, "cephclient", args...)
+	return u.do(ctx, "cephclient", args...)
 }
 
 // fenceClients encodes the address of one new connection, which need not be that of any mount.
-func fenceClients(ctx context.Context) ([]byte, error) {
-	out, err := run(ctx, "cephclient", "address", firstMonitor(ctx, onAnotherNode))
+func fenceClients(ctx context.Context, decode decoder) ([]byte, error) {
+	r, err := decode.request()
+	if err != nil {
+		return nil, err
+	}
+	out, err := user(r.Secrets).run(ctx, "cephclient", "address", firstMonitor(ctx, onAnotherNode))
 	fsid, address, _ := strings.Cut(strings.TrimSpace(string(out)), " ")
 	return field(1, field(1, []byte(fsid)), field(2, field(1, []byte(address+"/32")))), err
 }
@@ -102,10 +109,32 @@ func registerAddons(s *grpc.Server, name string, onNode bool, f fence) {
 	}
 }
 
-// method ignores its request, and answers with an encoded message.
-func method(name string, answer func(context.Context) ([]byte, error)) grpc.MethodDesc {
-	return grpc.MethodDesc{MethodName: name, Handler: func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-		encoded, err := answer(ctx)
+// decoder reads the request of a call into a message.
+type decoder func(any) error
+
+// request reads and checks a request of the fence service.
+func (decode decoder) request() (r csiaddons.Request, err error) {
+	message, err := csiaddons.NewRequest()
+	if err == nil {
+		err = decode(message)
+	}
+	if err != nil {
+		return r, err
+	}
+	content, err := protojson.Marshal(message)
+	if err == nil {
+		err = json.Unmarshal(content, &r)
+	}
+	if err != nil {
+		return r, fmt.Errorf("reading the request: %w", err)
+	}
+	return r, checkRequest(r.Parameters, r.Secrets)
+}
+
+// method answers with an encoded message.
+func method(name string, answer func(context.Context, decoder) ([]byte, error)) grpc.MethodDesc {
+	return grpc.MethodDesc{MethodName: name, Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+		encoded, err := answer(ctx, decode)
 		reply := &emptypb.Empty{}
 		reply.ProtoReflect().SetUnknown(encoded)
 		return reply, err
@@ -113,7 +142,7 @@ func method(name string, answer func(context.Context) ([]byte, error)) grpc.Meth
 }
 
 func constant(name string, fields ...[]byte) grpc.MethodDesc {
-	return method(name, func(context.Context) ([]byte, error) { return slices.Concat(fields...), nil })
+	return method(name, func(context.Context, decoder) ([]byte, error) { return slices.Concat(fields...), nil })
 }
 
 // field encodes a string or a message.

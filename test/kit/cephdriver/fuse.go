@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"sync"
 	"time"
 
@@ -24,11 +23,11 @@ type fuseClient struct {
 }
 
 // start runs a program with the path as its last argument, and waits until it has mounted there.
-func (all *fuseClients) start(ctx context.Context, path, program string, args ...string) error {
+func (all *fuseClients) start(ctx context.Context, u user, path, program string, args ...string) error {
 	life, kill := context.WithCancel(context.WithoutCancel(ctx))
 	client := fuseClient{kill, make(chan struct{})}
 	all.byPath.Store(path, client)
-	cmd := exec.CommandContext(life, program, append(args, path)...)
+	cmd := u.command(life, program, append(args, path)...)
 	cmd.Stderr = os.Stderr
 	var exit error
 	go func() {

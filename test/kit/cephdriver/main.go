@@ -5,9 +5,7 @@ package main
 import (
 	"context"
 	"flag"
-	"fmt"
 	"log"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"strings"
@@ -68,24 +66,4 @@ func logCall(ctx context.Context, request any, info *grpc.UnaryServerInfo, handl
 	reply, err := handle(ctx, request)
 	log.Printf("%s took %v, error: %v", info.FullMethod, time.Since(began).Round(time.Millisecond), err)
 	return reply, err
-}
-
-// run returns the output of a program. As in ceph-csi, the work goes on if the caller gives up.
-func run(ctx context.Context, program string, args ...string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Minute)
-	defer cancel()
-	var stderr strings.Builder
-	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return nil, fmt.Errorf("running %s %s: %w: %s", program, strings.Join(args, " "), err, stderr.String())
-	}
-	return out, nil
-}
-
-// do is run without the output.
-func do(ctx context.Context, program string, args ...string) error {
-	_, err := run(ctx, program, args...)
-	return err
 }

@@ -36,7 +36,7 @@ func (n *node) NodeStageVolume(ctx context.Context, r *csi.NodeStageVolumeReques
 		if _, mounted, err := mounts.At(r.GetStagingTargetPath()); err != nil || mounted {
 			return err
 		}
-		return n.volumes.mount(ctx, r.GetVolumeId(), r.GetStagingTargetPath())
+		return n.volumes.mount(ctx, r.GetSecrets(), r.GetVolumeId(), r.GetStagingTargetPath())
 	})
 }
 

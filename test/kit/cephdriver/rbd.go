@@ -24,28 +24,28 @@ type rbd struct{ clients fuseClients }
 
 func mapDir(id string) string { return filepath.Join("/run/rbd", id) }
 
-func (*rbd) create(ctx context.Context, id string, bytes int64) error {
-	return do(ctx, "cephclient", "create_image", id, strconv.FormatInt(bytes, 10))
+func (*rbd) create(ctx context.Context, u user, id string, bytes int64) error {
+	return u.do(ctx, "cephclient", "create_image", id, strconv.FormatInt(bytes, 10))
 }
 
-func (*rbd) remove(ctx context.Context, id string) error {
-	return do(ctx, "cephclient", "remove_image", id)
+func (*rbd) remove(ctx context.Context, u user, id string) error {
+	return u.do(ctx, "cephclient", "remove_image", id)
 }
 
 // evict does nothing, because RBD has no sessions.
-func (*rbd) evict(context.Context, []netip.Prefix) error { return nil }
+func (*rbd) evict(context.Context, user, []netip.Prefix) error { return nil }
 
-func (r *rbd) mount(ctx context.Context, id, path string) error {
+func (r *rbd) mount(ctx context.Context, u user, id, path string) error {
 	if err := errors.Join(r.clients.stop(mapDir(id)), os.MkdirAll(mapDir(id), 0o700)); err != nil {
 		return fmt.Errorf("preparing to map image %s: %w", id, err)
 	}
-	if err := awaitUnwatched(ctx, id); err != nil {
+	if err := awaitUnwatched(ctx, u, id); err != nil {
 		return err
 	}
-	if err := r.clients.start(ctx, mapDir(id), "cephclient", "serve_image", id); err != nil {
+	if err := r.clients.start(ctx, u, mapDir(id), "cephclient", "serve_image", id); err != nil {
 		return err
 	}
-	if err := mountImage(ctx, filepath.Join(mapDir(id), "image"), path); err != nil {
+	if err := mountImage(ctx, u, filepath.Join(mapDir(id), "image"), path); err != nil {
 		return errors.Join(err, r.clients.stop(mapDir(id)))
 	}
 	return nil
@@ -59,11 +59,11 @@ func (r *rbd) unmount(id, path string) error {
 }
 
 // awaitUnwatched is ceph-csi's only protection against a second node. Ceph forgets a watcher that is silent for 30 s.
-func awaitUnwatched(ctx context.Context, id string) error {
+func awaitUnwatched(ctx context.Context, u user, id string) error {
 	backoff := wait.Backoff{Duration: 100 * time.Millisecond, Factor: 2, Steps: 10}
 	if err := wait.ExponentialBackoffWithContext(ctx, backoff, func(ctx context.Context) (bool, error) {
 		var status struct{ Watchers []any }
-		out, err := run(ctx, "rbd", "status", "--format=json", id)
+		out, err := u.run(ctx, "rbd", "status", "--format=json", id)
 		if err == nil {
 			err = json.Unmarshal(out, &status)
 		}
@@ -74,13 +74,13 @@ func awaitUnwatched(ctx context.Context, id string) error {
 	return nil
 }
 
-func mountImage(ctx context.Context, image, path string) error {
+func mountImage(ctx context.Context, u user, image, path string) error {
 	file, err := os.OpenFile(image, os.O_RDWR, 0)
 	if err != nil {
 		return fmt.Errorf("opening the image: %w", err)
 	}
 	defer func() { _ = file.Close() }()
-	if err := format(ctx, file); err != nil {
+	if err := format(ctx, u, file); err != nil {
 		return err
 	}
 	device, err := loop.Attach(file)
@@ -89,7 +89,7 @@ func mountImage(ctx context.Context, image, path string) error {
 	}
 	defer device.Close()
 	// Exit code 1 means that the filesystem was repaired.
-	err = do(ctx, "e2fsck", "-p", device.Path())
+	err = u.do(ctx, "e2fsck", "-p", device.Path())
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 {
 		err = nil
 	}
@@ -103,7 +103,7 @@ func mountImage(ctx context.Context, image, path string) error {
 }
 
 // format makes a filesystem if the place of the superblock has never been written.
-func format(ctx context.Context, image *os.File) error {
+func format(ctx context.Context, u user, image *os.File) error {
 	var head, blank [4096]byte
 	if _, err := image.ReadAt(head[:], 0); err != nil {
 		return fmt.Errorf("reading the superblock: %w", err)
@@ -111,5 +111,5 @@ func format(ctx context.Context, image *os.File) error {
 	if head != blank {
 		return nil
 	}
-	return do(ctx, "mkfs.ext4", "-q", "-m0", "-Enodiscard,lazy_itable_init=1,lazy_journal_init=1", image.Name())
+	return u.do(ctx, "mkfs.ext4", "-q", "-m0", "-Enodiscard,lazy_itable_init=1,lazy_journal_init=1", image.Name())
 }

@@ -1,4 +1,6 @@
 # Where the nodes have Ceph's root filesystem.
 root: ""
+# The key of each CSI user, by its name.
+keys: {}
 # The patches of deploy/recipes/rook-cluster are values of this chart, and fill this in.
 spec: {}

@@ -27,7 +27,7 @@ spec:
         {{- end }}
       containers:
         - name: {{ $kind }}
-          {{- include "container" (list "{name: data, mountPath: /var/lib/rook}" "{name: tmp, mountPath: /tmp}") | nindent 10 }}
+          {{- include "container" (list "{name: data, mountPath: /var/lib/rook}" "{name: keyring, mountPath: /etc/ceph, readOnly: true}" "{name: tmp, mountPath: /tmp}") | nindent 10 }}
           securityContext: {privileged: {{ eq $kind "mon" }}}
           command:
             - sh
@@ -58,6 +58,7 @@ spec:
       volumes:
         - {{ include "usr" $ }}
         - {name: data, hostPath: {path: /var/lib/rook, type: DirectoryOrCreate}}
+        - {name: keyring, hostPath: {path: {{ $.Values.root }}/etc/ceph, type: Directory}}
         - {name: tmp, emptyDir: {}}
 {{- end }}
 {{- end }}

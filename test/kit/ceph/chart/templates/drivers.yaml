@@ -2,6 +2,13 @@
 {{- $lease := .Values.spec.leaderElection }}
 {{- $election := printf "--leader-election-lease-duration=%vs, --leader-election-renew-deadline=%vs, --leader-election-retry-period=%vs" $lease.leaseDuration $lease.renewDeadline $lease.retryPeriod }}
 {{- $addons := "--csi-addons-address=/csi/csi.sock, --node-id=$(NODE_NAME), --pod=$(POD_NAME), --pod-uid=$(POD_UID), --namespace=rook-ceph, --enable-auth=false" }}
+{{- range $user, $key := .Values.keys }}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: rook-{{ $user }}}
+stringData: {userID: {{ $user }}, userKey: {{ quote $key }}}
+{{- end }}
 {{- range $kind, $port := dict "rbd" 9070 "cephfs" 9080 }}
 {{- $name := printf "rook-ceph.%s.csi.ceph.com" $kind }}
 ---
@@ -9,11 +16,6 @@ apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata: {name: {{ $name }}}
 spec: {attachRequired: true, fsGroupPolicy: File}
----
-apiVersion: v1
-kind: Secret
-metadata: {name: rook-csi-{{ $kind }}-provisioner}
-stringData: {userID: admin, userKey: unused}
 ---
 apiVersion: apps/v1
 kind: Deployment
