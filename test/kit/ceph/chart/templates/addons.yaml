@@ -14,7 +14,7 @@ spec:
       containers:
         - name: manager
           command: [csi-addons-manager]
-          args: [--namespace=rook-ceph, --leader-elect, --enable-auth=false]
+          args: [--namespace=rook-ceph, --leader-elect]
           {{- include "container" list | nindent 10 }}
       volumes:
         - {{ include "usr" . }}

@@ -1,7 +1,7 @@
 {{- $socket := "{name: socket, mountPath: /csi}" }}
 {{- $lease := .Values.spec.leaderElection }}
 {{- $election := printf "--leader-election-lease-duration=%vs, --leader-election-renew-deadline=%vs, --leader-election-retry-period=%vs" $lease.leaseDuration $lease.renewDeadline $lease.retryPeriod }}
-{{- $addons := "--csi-addons-address=/csi/csi.sock, --node-id=$(NODE_NAME), --pod=$(POD_NAME), --pod-uid=$(POD_UID), --namespace=rook-ceph, --enable-auth=false" }}
+{{- $addons := "--csi-addons-address=/csi/csi.sock, --node-id=$(NODE_NAME), --pod=$(POD_NAME), --pod-uid=$(POD_UID), --namespace=rook-ceph" }}
 {{- range $user, $key := .Values.keys }}
 ---
 apiVersion: v1
