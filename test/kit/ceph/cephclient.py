@@ -75,6 +75,12 @@ def remove_image(name):
         rbd.RBD().remove(images, name)
 
 
+def inspect_image(name):
+    """Reads the image's header, without becoming a watcher."""
+    with pool() as images, contextlib.suppress(rbd.ImageNotFound), rbd.Image(images, name, read_only=True) as image:
+        image.size()
+
+
 def serve_image(name, directory):
     """Shows the image as a file, without a cache. rbd-fuse would turn a refusal into a short read or write."""
     import fusepy  # Only the pods have FUSE_LIBRARY_PATH.
@@ -112,6 +118,12 @@ def remove_directory(path):
     """Like Ceph's manager, this moves the volume aside. Nothing purges it."""
     with filesystem() as fs, contextlib.suppress(cephfs.ObjectNotFound):
         fs.rename(path, path + ".deleted")
+
+
+def inspect_directory(name):
+    """Asks the metadata pool for a record of the volume. There is none, but the OSD refuses a blocked client."""
+    with connect() as cluster, cluster.open_ioctx("myfs-metadata") as records, contextlib.suppress(rados.ObjectNotFound):
+        records.stat(name)
 
 
 def read_file(path):

@@ -20,6 +20,10 @@ func (*cephFS) remove(ctx context.Context, u user, id string) error {
 	return u.do(ctx, "cephclient", "remove_directory", "/"+id)
 }
 
+func (*cephFS) inspect(ctx context.Context, u user, id string) error {
+	return u.do(ctx, "cephclient", "inspect_directory", id)
+}
+
 func (c *cephFS) mount(ctx context.Context, u user, id, path string) error {
 	return c.clients.start(ctx, u, path, "ceph-fuse", "-f", "--mon-host-override="+firstMonitor(ctx, onThisNode), "-r", "/"+id)
 }

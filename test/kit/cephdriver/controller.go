@@ -11,6 +11,8 @@ import (
 type backend interface {
 	create(ctx context.Context, u user, id string, bytes int64) error
 	remove(ctx context.Context, u user, id string) error
+	// inspect reads about the volume from an OSD, so it fails if Ceph blocks the address of this pod.
+	inspect(ctx context.Context, u user, id string) error
 	mount(ctx context.Context, u user, id, path string) error
 	unmount(id, path string) error
 	// evict ends the sessions of the clients in the ranges.
@@ -70,12 +72,12 @@ func (c controller) DeleteVolume(ctx context.Context, r *csi.DeleteVolumeRequest
 	return &csi.DeleteVolumeResponse{}, c.volumes.remove(ctx, r.GetSecrets(), r.GetVolumeId())
 }
 
-// ControllerPublishVolume grants nothing: every node can always reach every volume.
-func (controller) ControllerPublishVolume(context.Context, *csi.ControllerPublishVolumeRequest) (*csi.ControllerPublishVolumeResponse, error) {
-	return &csi.ControllerPublishVolumeResponse{}, nil
+// ControllerPublishVolume reads the volume, but grants nothing: every node can always reach every volume.
+func (c controller) ControllerPublishVolume(ctx context.Context, r *csi.ControllerPublishVolumeRequest) (*csi.ControllerPublishVolumeResponse, error) {
+	return &csi.ControllerPublishVolumeResponse{}, c.volumes.inspect(ctx, r.GetSecrets(), r.GetVolumeId())
 }
 
-// ControllerUnpublishVolume takes no access away, as in ceph-csi without --enable-fencing.
-func (controller) ControllerUnpublishVolume(context.Context, *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
-	return &csi.ControllerUnpublishVolumeResponse{}, nil
+// ControllerUnpublishVolume reads the volume, but takes no access away, as in ceph-csi without --enable-fencing.
+func (c controller) ControllerUnpublishVolume(ctx context.Context, r *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
+	return &csi.ControllerUnpublishVolumeResponse{}, c.volumes.inspect(ctx, r.GetSecrets(), r.GetVolumeId())
 }

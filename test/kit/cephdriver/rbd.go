@@ -32,6 +32,10 @@ func (*rbd) remove(ctx context.Context, u user, id string) error {
 	return u.do(ctx, "cephclient", "remove_image", id)
 }
 
+func (*rbd) inspect(ctx context.Context, u user, id string) error {
+	return u.do(ctx, "cephclient", "inspect_image", id)
+}
+
 // evict does nothing, because RBD has no sessions.
 func (*rbd) evict(context.Context, user, []netip.Prefix) error { return nil }
 
