@@ -20,6 +20,8 @@ const (
 	Namespace = "rook-ceph"
 	// Programs is the directory of each node that has the project's programs, such as writer.
 	Programs = rootOnNodes + "/usr/local/bin"
+	// HostNetwork is a patch for Start that runs the drivers' controllers on the network of their nodes.
+	HostNetwork = "test/kit/ceph/host-network.yaml"
 
 	rootOnNodes = rig.SharedDir + "/ceph"
 )

@@ -29,12 +29,13 @@ spec:
       labels: {app: {{ $name }}-ctrlplugin}
     spec:
       serviceAccountName: csi
+      hostNetwork: {{ dig "controllerPlugin" "hostNetwork" false $.Values.spec }}
       affinity: {{ include "apart" (print $name "-ctrlplugin") }}
       containers:
         - name: csi-{{ $kind }}plugin
           command: [cephdriver]
           args: [--drivername={{ $name }}]
-          {{- include "container" (list $socket) | nindent 10 }}
+          {{- include "container" (list $socket "{name: logs, mountPath: /csi-logs}") | nindent 10 }}
         {{- range list "csi-provisioner" "csi-attacher" }}
         - name: {{ . }}
           command: [{{ . }}]
@@ -50,6 +51,8 @@ spec:
       volumes:
         - {{ include "usr" $ }}
         - {name: socket, emptyDir: {}}
+        # ceph-csi-operator's pod has such a directory, which makes it look like a pod with data on its node.
+        - {name: logs, hostPath: {path: /var/lib/cephcsi/{{ $name }}-ctrlplugin, type: DirectoryOrCreate}}
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -75,7 +78,7 @@ spec:
         {{- if $.Values.spec.deployCsiAddons }}
         - name: csi-addons
           command: [csi-addons]
-          args: [--controller-port={{ $port }}, {{ $addons }}]
+          args: [--controller-port={{ add1 $port }}, {{ $addons }}]
           {{- include "container" (list $socket) | nindent 10 }}
         {{- end }}
       volumes:
