@@ -20,7 +20,7 @@ import (
 )
 
 var (
-	faults = flag.Int("faults", 20, "number of faults")
+	faults = flag.Int("faults", 10, "number of random faults with the controllers on the host's network; the pod network gets half as many")
 	seed   = flag.Uint64("seed", 1, "decides the order of the faults and the pauses between them")
 )
 
@@ -52,10 +52,17 @@ type failure struct {
 func TestNoWriteIsLostUnderRandomFaults(t *testing.T) {
 	ctx := rig.Context(t, setupBound+time.Duration(*faults)*faultBound)
 	w := newWorld(ctx, t, allPatches(t)...)
+	w.failAtRandom((*faults + 1) / 2)
+	w.verify(rig.Context(t, faultBound))
+}
+
+// failAtRandom takes the workloads through that many random faults, and logs the times of each kind.
+func (w *world) failAtRandom(count int) {
+	t := w.t
 	random := rand.New(rand.NewPCG(*seed, 0))
 	kinds := []fault{deadKubelet, pulledCord, partition}
 	commits, lines := map[string][]float64{}, map[string][]float64{}
-	for i := range *faults {
+	for i := range count {
 		// So even a short run has each kind.
 		if i%len(kinds) == 0 {
 			random.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
@@ -71,7 +78,6 @@ func TestNoWriteIsLostUnderRandomFaults(t *testing.T) {
 	for _, kind := range slices.Sorted(maps.Keys(commits)) {
 		t.Logf("%-12s %2d times: next commit on RBD after %s, next line on CephFS after %s", kind, len(commits[kind]), summary(commits[kind]), summary(lines[kind]))
 	}
-	w.verify(rig.Context(t, faultBound))
 }
 
 // The first node's fence can be lifted only by a quorum, which needs the monitor that the node's hold keeps out.

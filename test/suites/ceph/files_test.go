@@ -25,6 +25,8 @@ import (
 type files struct {
 	world  *rig.Rig
 	volume *v1.PersistentVolume
+	// owner is the test that closes the logs, which must outlast its subtests.
+	owner *testing.T
 	// writers are the pods so far, oldest first.
 	writers []*writer
 }
@@ -43,7 +45,7 @@ type syncedLine struct {
 }
 
 func startFiles(ctx context.Context, t *testing.T, world *rig.Rig) *files {
-	f := &files{world: world}
+	f := &files{world: world, owner: t}
 	_, err := world.NewClass(ctx, filesName, ceph.FS)
 	rig.Must(t, err)
 	_, err = world.NewClaim(ctx, filesName, filesName, nil)
@@ -89,7 +91,7 @@ func (f *files) awaitSuccessor(ctx context.Context, t *testing.T) time.Time {
 	logs := filepath.Join(f.world.Cluster.Dir(), "nodes", w.pod.Spec.NodeName, "var/log/pods")
 	log, err := os.Open(fmt.Sprintf("%s/%s_%s_%s/writer/0.log", logs, w.pod.Namespace, w.pod.Name, w.pod.UID))
 	rig.Must(t, err)
-	t.Cleanup(func() { rig.Check(t, log.Close()) })
+	f.owner.Cleanup(func() { rig.Check(f.owner, log.Close()) })
 	w.log, f.writers = bufio.NewReader(log), append(f.writers, w)
 	f.world.MustAwait(ctx, t, "the new pod of "+filesName+" writes", func() bool { return len(w.read()) >= several })
 	return w.synced[0].at

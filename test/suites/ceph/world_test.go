@@ -125,6 +125,18 @@ func (w *world) followGuide(ctx context.Context) {
 	w.logf("status exits with 0")
 }
 
+// subtest runs a test in this world. Its failure ends the parent too, because a node may still be broken.
+func (w *world) subtest(name string, test func()) {
+	parent := w.t
+	passed := parent.Run(name, func(t *testing.T) {
+		w.t = t
+		test()
+	})
+	if w.t = parent; !passed {
+		parent.FailNow()
+	}
+}
+
 // run runs a user's command line.
 func (w *world) run(ctx context.Context, line string) ([]byte, error) {
 	return w.ceph.Shell(ctx, `PATH=$PWD/$1:$PATH; kubectl() { localcluster kubectl "$@"; }; `+line, underTest().programs)
