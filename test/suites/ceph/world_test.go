@@ -98,9 +98,9 @@ func newWorld(ctx context.Context, t *testing.T, patches ...string) *world {
 func (w *world) followGuide(ctx context.Context) {
 	dir := w.t.TempDir()
 	values := filepath.Join(dir, "values.yaml")
-	// By default, a workload that keeps moving is slowed down.
+	// By default, a workload that keeps moving is slowed down, and a node that has lost a path is held for 10 minutes.
 	apply := "helm upgrade --install ha-sidecar " + underTest().source + "/deploy/kubernetes/ha-sidecar -n ha-sidecar -f " + values +
-		" --wait --timeout=20m --set=sidecar.extraArgs={--workload-free-moves=1000}"
+		" --wait --timeout=20m --set='sidecar.extraArgs={--workload-free-moves=1000,--suspect-for=30s}'"
 	w.mustRun(ctx, "kubectl ha-sidecar init --image=localhost/"+underTest().image+":dev --dir="+dir)
 	w.mustRun(ctx, "kubectl create namespace ha-sidecar")
 	w.mustRun(ctx, "kubectl label namespace ha-sidecar pod-security.kubernetes.io/enforce=privileged")
