@@ -27,7 +27,7 @@ $(IMAGES)/released-%.tar: hack/released.sh | $(MKIMAGE)
 CEPH_RIG := $(addprefix $(BIN)/,debian-ceph cephdriver writer csi-addons csi-addons-manager) $(UPSTREAM)
 
 .PHONY: test-ceph
-test-ceph: kubelet $(REAL_RIG) $(CEPH_RIG) $(RELEASE:%=$(IMAGES)/released-%.tar) ## The network fence under PostgreSQL on real Ceph, 1 h; TESTFLAGS="-run Random -faults=3 -seed=7"; RELEASE=COMMIT tests that release (root, Debian 12)
+test-ceph: kubelet $(REAL_RIG) $(CEPH_RIG) $(RELEASE:%=$(IMAGES)/released-%.tar) ## The network fence under PostgreSQL on real Ceph, 1 h; TESTFLAGS="-run HostNetwork/Random -faults=3 -seed=7"; RELEASE=COMMIT tests that release (root, Debian 12)
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 8h ./test/suites/ceph -release=$(RELEASE) $(TESTFLAGS)
 
 $(BIN)/cephnodeinit: $(GOSRC)
