@@ -34,9 +34,9 @@ func (k *keyring) add(name string, allowed capabilities) string {
 	raw := [header + secret]byte{0: 1, 10: secret}
 	_, _ = rand.Read(raw[header:])
 	key := base64.StdEncoding.EncodeToString(raw[:])
-	fmt.Fprintf(k, "[%s]\nkey = %s\n", name, key)
+	fmt.Fprintf(&k.Builder, "[%s]\nkey = %s\n", name, key)
 	for daemon, rule := range allowed {
-		fmt.Fprintf(k, "caps %s = %q\n", daemon, rule)
+		fmt.Fprintf(&k.Builder, "caps %s = %q\n", daemon, rule)
 	}
 	return key
 }
