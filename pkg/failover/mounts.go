@@ -16,7 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// A pod that cannot mount has written nothing on its node, so it is evicted and never fenced. Any tenant can make a mount
+// A pod that cannot mount has written nothing on its node, so it is evicted without a fence. Any tenant can make a mount
 // fail. Such a move therefore uses none of the cluster's limits, and has one of its own for each namespace (ADR 21).
 
 const (
@@ -76,7 +76,7 @@ func (p *planner) decideMountFailure(m *plannedMove) {
 	if !p.passes(m, mountSteps...) {
 		return
 	}
-	namespace := m.pods[0].pod.Namespace // pods that share claims are in one namespace
+	namespace := m.pods[0].pod.Namespace // if several namespaces share the volume, the first is charged
 	next, wait := p.nextMountHold(namespace, m.node.name)
 	tries := p.mountTries[m.cause.key]
 	if !slices.Contains(tries, next) {
