@@ -312,9 +312,15 @@ func TestForecastIsTheNextDecision(t *testing.T) {
 			counts[string(o.Result)]++
 			// These are about the successor, and not about the deletion.
 			lacksNode := o.Reason == string(move.StaysPending) || o.Reason == string(move.NeedsNewNode)
-			// This one is about what follows the eviction, which TestWhatLetsANodeThatRespondsBeCutOff covers.
-			mayHang := o.Reason == string(move.MayNotStop)
-			if slices.Contains(planned, p.Name) != (o.Result == status.Moves) && !lacksNode && !mayHang {
+			// A pod that may not stop is evicted all the same, now or after a delay.
+			isDelayed := slices.ContainsFunc(d.Answers, func(a Answer) bool {
+				return a.Action == ActionWait && slices.ContainsFunc(a.Closure.Pods, func(pod PodRef) bool { return pod.Name == p.Name })
+			})
+			wantPlanned := o.Result == status.Moves
+			if o.Reason == string(move.MayNotStop) {
+				wantPlanned = !isDelayed
+			}
+			if slices.Contains(planned, p.Name) != wantPlanned && !lacksNode {
 				t.Fatalf("%s of %s: %s is predicted as %+v in\n%s\n%s", in.failure, in.node, p.Name, o, strings.Join(in.lines, "\n"), renderDecision(d, in.now))
 			}
 		}
