@@ -45,7 +45,8 @@ func (a *assumption) loses(key volume.Key) bool {
 
 // failureAfter returns the assumed failure of a volume. If the volume fails already, its waits do not begin again.
 func (a *assumption) failureAfter(actual failure, now time.Time) failure {
-	f := failure{key: actual.key, reported: true, confirmed: true, since: now, confirmedAt: now, ofNode: a.state.Failed()}
+	f := failure{key: actual.key, reported: true, confirmed: true, since: now, confirmedAt: now}
+	f.ofNode = a.state.Failed() || a.state.GivenUp() // a node that is not heard from reports no lost path
 	if actual.isCurrent() {
 		f.since, f.confirmedAt = actual.since, actual.confirmedAt
 	}

@@ -77,6 +77,9 @@ func TestForecast(t *testing.T) {
 		"a node that is down keeps its wait": {
 			[]string{"node n1 not-ready cordoned", "verdict data n1 source=node"}, []string{"Delayed Fence Maintenance, Delayed Fence Maintenance"},
 		},
+		"a node that is down, and not confirmed yet, has the same wait": {
+			[]string{"node n1 not-ready cordoned"}, []string{"Delayed Fence Maintenance, Delayed Fence Maintenance"},
+		},
 		"a wait that is over does not begin again": {
 			[]string{"node n1 not-ready cordoned", "verdict data n1 source=node age=1h"}, []string{"Moves Fence, Moves Fence"},
 		},
