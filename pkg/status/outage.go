@@ -15,8 +15,11 @@ type Outage struct {
 	Failure Failure   `json:"failure"`
 	Since   time.Time `json:"since"`
 	Step    Step      `json:"step"`
-	// Blocked is true if the move is refused, keeps failing, or has waited past its deadline. A person must act then.
+	// Blocked is true if the move is refused, keeps failing, or has waited past its deadline. The outage then has a Remedy.
 	Blocked bool `json:"blocked,omitempty"`
+	// Pages is true if the outage fires the critical alert: something has failed, and the outage will not end without a
+	// person or has lasted for 10 minutes. Such an outage is always Blocked.
+	Pages bool `json:"pages,omitempty"`
 	// Reason is the code of what the step waits for. Message explains it.
 	Reason    string `json:"reason,omitempty"`
 	Message   string `json:"message,omitempty"`

@@ -60,6 +60,7 @@ func (o *outage) describe(e explanation, subject move.Subject, now time.Time) st
 	}
 	deadline := o.blockedAt(e)
 	if out.Blocked = !now.Before(deadline); out.Blocked {
+		out.Pages = true
 		out.Remedy, out.Command = e.why.WayOut(subject)
 	} else if o.expectsProgress(e) {
 		out.Next, out.NextBy = o.nextStep(e, deadline, now)
