@@ -197,6 +197,7 @@ const (
 	CodeLastNode          Code = "LastNodeForPod"
 	CodeStormSuspected    Code = "StormSuspected"
 	CodeBackoff           Code = "WorkloadBackoff"
+	// Deprecated: No decision has this code. Lower ordinals are planned first, and delay no other pod.
 	CodeLowerOrdinal      Code = "LowerOrdinalFirst"
 	CodeRateLimited       Code = "RateLimited"
 	CodeAwaitingReconnect      = Code(move.AwaitingReconnect)

@@ -196,7 +196,7 @@ func eventDelay(a Answer) time.Duration {
 		return 0
 	}
 	switch code {
-	case CodeStalled, CodeLowerOrdinal, CodeBreakerOpen, CodeBreakerHalfOpen, CodeHoldLimit, CodeNodesHeld, CodeLastNode, CodeBackoff, CodeMaintenance, CodeNodeOverdue, codeFenceOrdered:
+	case CodeStalled, CodeBreakerOpen, CodeBreakerHalfOpen, CodeHoldLimit, CodeNodesHeld, CodeLastNode, CodeBackoff, CodeMaintenance, CodeNodeOverdue, codeFenceOrdered:
 		return 0
 	default:
 		return waitEventDelay

@@ -25,18 +25,10 @@ func observe(c *clusterView) budget.Observation {
 		Present: findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateOf, UsersOf: userFinder(c),
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.holds)) {
-		if isHeldOnlyForMounts(c, name) {
-			continue
-		}
-		h := c.holds[name]
-		if h.Tainted {
+		if c.holds[name].Tainted && !isHeldOnlyForMounts(c, name) {
 			seen.Held = append(seen.Held, name)
 		}
-		for _, held := range h.Record.Volumes {
-			seen.HeldSince = append(seen.HeldSince, h.Record.HeldSince(held).Time)
-		}
 	}
-	slices.SortFunc(seen.HeldSince, time.Time.Compare)
 	return seen
 }
 

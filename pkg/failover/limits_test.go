@@ -5,10 +5,7 @@ import (
 	"testing"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 func TestRate(t *testing.T) {
@@ -127,59 +124,6 @@ func TestEvictedPodIsNotAVeto(t *testing.T) {
 	w.add("pod db-0 on=n1 uses=data stop=30s", "node n1 held")
 	if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionMove || len(a.Closure.Pods) != 1 {
 		t.Fatalf("%s %v", a.Action, codes(a))
-	}
-}
-
-// The hold records show what an earlier leader moved in the last minute.
-func TestRateOutlivesTheLeader(t *testing.T) {
-	record := func(ages ...time.Duration) string {
-		rec := volume.HoldRecord{Time: metav1.NewTime(noon.Add(-ages[0]))}
-		for i, age := range ages {
-			held := volume.HeldVolume{PV: fmt.Sprint("v", i)}
-			if i > 0 {
-				held.Time = metav1.NewTime(noon.Add(-age))
-			}
-			rec.Volumes = append(rec.Volumes, held)
-		}
-		value, err := rec.Encode()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return value
-	}
-	s := time.Second
-	for _, tc := range []struct {
-		name    string
-		record  string
-		hasLead time.Duration
-		requeue time.Duration // zero: it moves
-	}{
-		{"no holds", "", 15 * s, 0},
-		{"an unreadable one", "{", 15 * s, 0},
-		{"less than the rate", record(20 * s), 15 * s, 0},
-		{"as much as the rate", record(50*s, 20*s), 15 * s, 10 * s},
-		{"one long ago", record(time.Hour, 20*s), 15 * s, 0},
-		{"our own, which are remembered", record(5*s, 4*s), 15 * s, 0},
-		{"ahead of our clock", record(-time.Hour, -time.Hour), 15 * s, 0},
-		{"more than the rate", record(50*s, 40*s, 30*s), 15 * s, 20 * s},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			w := base("policy moves-per-minute=2 max-failing-nodes=100%", "node n4 held")
-			w.nodes["n4"].Annotations[volume.HoldKey(testDriver)] = tc.record
-			w.started = w.now.Add(-tc.hasLead)
-			a, _ := answerTo(w.decide(), "data", "n1")
-			if tc.requeue == 0 {
-				if a.Action != ActionMove {
-					t.Fatalf("%s %v", a.Action, codes(a))
-				}
-				return
-			}
-			if a.Primary().Code != CodeRateLimited || !a.Look.Equal(w.now.Add(tc.requeue)) {
-				t.Fatalf("%s %v, requeue in %s", a.Action, codes(a), a.Look.Sub(w.now))
-			}
-			w.now = a.Look
-			wantAnswer(t, w.decide(), "data", ActionMove)
-		})
 	}
 }
 

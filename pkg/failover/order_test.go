@@ -45,14 +45,6 @@ func TestLowestOrdinalIsMovedFirst(t *testing.T) {
 	}
 }
 
-// db-1 would keep its node held while it is not recreated, and db-0 waits for that hold.
-func TestTrialDoesNotOvertakeALowerOrdinal(t *testing.T) {
-	w := deadMounts("db-0@n2", "db-1@n1", "other-0@n1").add("node n1 held")
-	if got := movedVolumes(w.decide()); !slices.Equal(got, []string{"other-0"}) {
-		t.Errorf("the trial moves %v, want other-0", got)
-	}
-}
-
 func TestLowerOrdinalThatIsRefusedDelaysNoTrial(t *testing.T) {
 	w := deadMounts("db-0@n2", "db-1@n1").add("node n2 annotation=ha-sidecar.io/paused=repair")
 	if got := movedVolumes(w.decide()); !slices.Equal(got, []string{"db-1"}) {

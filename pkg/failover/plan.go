@@ -162,7 +162,6 @@ func (p *planner) decide(m *plannedMove) {
 // admit lets a move begin if the limits allow it. It is charged only once.
 func (p *planner) admit(m *plannedMove) {
 	if !p.passes(m, limitSteps...) {
-		p.budget.Postpone(m.request)
 		return
 	}
 	if p.budget.IsGranted(m.request) {

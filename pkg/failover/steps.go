@@ -45,7 +45,6 @@ var limitSteps = []step{
 	checkOverdueNodes,
 	ask((*budget.Budget).CheckBackoff),
 	ask((*budget.Budget).CheckRate),
-	whileAllowed(ask((*budget.Budget).CheckOrdinals)),
 }
 
 // ask makes a step of one of the budget's checks.

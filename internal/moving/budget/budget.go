@@ -65,9 +65,8 @@ type Observation struct {
 	Silent, Excluded []string
 	// Lost has the other nodes that have lost a volume, and Unconfirmed those that may soon count, both by driver.
 	Lost, Unconfirmed map[string][]string
-	// Held are the nodes with the hold's taint, and HeldSince has a time for each volume that a node is held for.
-	Held      []string
-	HeldSince []time.Time
+	// Held are the nodes with the hold's taint.
+	Held []string
 	// Present has the UIDs of the pods and attachments that are still on the failing nodes.
 	Present sets.Set[types.UID]
 
@@ -96,17 +95,15 @@ type Budget struct {
 	held sets.Set[string]
 	// begun are the objects whose moves this decision has begun.
 	begun sets.Set[types.UID]
-	// postponed has the first pod of each StatefulSet that a limit keeps from being a trial.
-	postponed map[types.UID]*v1.Pod
 }
 
 // Observe brings a copy of the ledger up to date. It also returns the trials that have just succeeded.
 func Observe(limits Limits, ledger Ledger, seen Observation) (b *Budget, succeeded []Trial) {
 	b = &Budget{
-		limits: limits, seen: seen, before: ledger, ledger: ledger.clone(), held: sets.New(seen.Held...), postponed: map[types.UID]*v1.Pod{},
+		limits: limits, seen: seen, before: ledger, ledger: ledger.clone(), held: sets.New(seen.Held...),
 		begun: sets.New[types.UID](), limit: breakerLimit(limits.MaxFailingNodes, seen.Nodes),
 	}
-	b.ledger.Spent = slices.DeleteFunc(b.ledger.Spent, func(s Spending) bool { return !b.isRecent(s.At) })
+	b.ledger.Spent = slices.DeleteFunc(b.ledger.Spent, func(s Spending) bool { return seen.Now.Sub(s.At) >= rateWindow })
 	// An incomplete list of nodes proves neither a mass failure nor its end.
 	if seen.Complete {
 		succeeded = b.updateTrials()
@@ -132,7 +129,7 @@ func (b *Budget) Forecaster() func(node string, stateOf func(string) nodestate.S
 	return func(node string, stateOf func(string) nodestate.State) *Budget {
 		next := *b
 		next.before, next.ledger = b.ledger, live.clone()
-		next.held, next.begun, next.postponed = b.held.Clone(), sets.New[types.UID](), maps.Clone(b.postponed)
+		next.held, next.begun = b.held.Clone(), sets.New[types.UID]()
 		// Finding them reads all pods, and only a later decision would need them.
 		next.seen.UsersOf = func([]volume.Handle) []User { return nil }
 		next.seen.StateOf = stateOf

@@ -37,8 +37,8 @@ func (b *Budget) CheckRate(r Request) move.Findings {
 	if pods == 0 {
 		return nil
 	}
-	all, spent := append(b.inheritedMoves(), b.ledger.Spent...), 0
-	for _, s := range all {
+	spent := 0
+	for _, s := range b.ledger.Spent {
 		spent += s.Pods
 	}
 	capacity := b.limits.MovesPerMinute - spent
@@ -46,7 +46,7 @@ func (b *Budget) CheckRate(r Request) move.Findings {
 		return nil
 	}
 	var until time.Time
-	for _, s := range all {
+	for _, s := range b.ledger.Spent {
 		capacity, until = capacity+s.Pods, s.At.Add(rateWindow)
 		if pods <= capacity {
 			break
@@ -54,22 +54,6 @@ func (b *Budget) CheckRate(r Request) move.Findings {
 	}
 	return move.Findings{{Reason: move.RateLimited, Until: until, Detail: fmt.Sprintf("%d pods were moved within a minute (--moves-per-minute=%d)", spent, b.limits.MovesPerMinute)}}
 }
-
-// inheritedMoves estimates the moves of earlier leaders in the last minute, oldest first, so that a restart
-// does not reset the rate. Each held volume counts as one pod.
-func (b *Budget) inheritedMoves() (spent []Spending) {
-	if !b.isRecent(b.seen.Started) {
-		return nil
-	}
-	for _, at := range b.seen.HeldSince {
-		if at.Before(b.seen.Started) && b.isRecent(at) {
-			spent = append(spent, Spending{At: at, Pods: 1})
-		}
-	}
-	return spent
-}
-
-func (b *Budget) isRecent(at time.Time) bool { return b.seen.Now.Sub(at) < rateWindow }
 
 // Backoff slows down a workload that fails over again and again: after Free moves, by Initial, doubling up to Max.
 type Backoff struct {

@@ -1,7 +1,6 @@
 package budget
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -136,32 +135,4 @@ func (b *Budget) countTrials(counts func(Trial) bool) (n int) {
 		}
 	}
 	return n
-}
-
-// CheckOrdinals keeps a pod from being a trial while a limit delays a lower ordinal: the pod might not
-// be recreated, and its node would stay held.
-func (b *Budget) CheckOrdinals(r Request) move.Findings {
-	if !b.needsTrial(r) {
-		return nil
-	}
-	for _, pod := range b.ungranted(r) {
-		replica := move.ReplicaOf(pod)
-		if lower := b.postponed[replica.Set]; lower != nil && move.ReplicaOf(lower).Ordinal < replica.Ordinal {
-			return move.Findings{{Reason: move.LowerOrdinal, Detail: fmt.Sprintf(
-				"pod %s is moved first, because a StatefulSet may recreate pod %s only when its lower ordinals are Ready", move.PodName(lower), move.PodName(pod))}}
-		}
-	}
-	return nil
-}
-
-// Postpone notes a move that a limit has delayed, for CheckOrdinals.
-func (b *Budget) Postpone(r Request) {
-	if !b.needsTrial(r) {
-		return
-	}
-	for _, pod := range b.ungranted(r) {
-		if set := move.ReplicaOf(pod).Set; set != "" && b.postponed[set] == nil {
-			b.postponed[set] = pod
-		}
-	}
 }

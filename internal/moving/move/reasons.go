@@ -47,7 +47,6 @@ const (
 	StormSuspected  Reason = "StormSuspected"
 	BreakerOpen     Reason = "BreakerOpen"
 	BreakerHalfOpen Reason = "BreakerHalfOpen"
-	LowerOrdinal    Reason = "LowerOrdinalFirst"
 	HoldLimit       Reason = "HoldLimit"
 	RateLimited     Reason = "RateLimited"
 	WorkloadBackoff Reason = "WorkloadBackoff"

@@ -55,8 +55,8 @@ func TestEveryReasonHasOneRowAndEveryRowAReason(t *testing.T) {
 			declared[reason] = true
 		}
 	}
-	// The first is deprecated. The others are hacontroller's released spellings of two rows.
-	for _, reason := range []Reason{"PodNotStarted", "DaemonSet", "Ownerless"} {
+	// The first two are deprecated. The others are hacontroller's released spellings of two rows.
+	for _, reason := range []Reason{"PodNotStarted", "LowerOrdinalFirst", "DaemonSet", "Ownerless"} {
 		if !declared[reason] {
 			t.Errorf("the released reason %s is gone", reason)
 		}

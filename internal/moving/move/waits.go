@@ -66,7 +66,6 @@ var waits = []wait{
 	{StormSuspected, problemAfter(2 * time.Minute), "more nodes seem to be failing than may (--max-failing-nodes)", "if this lasts, check what these nodes have in common"},
 	{BreakerOpen, endsAfter("--storm-cooldown, doubled by each failed trial", "one move begins as a trial"), "too many nodes failed at once", "check the storage system, and what these nodes have in common; " + moveNow},
 	{BreakerHalfOpen, problemAfter(5 * time.Minute), "other pods are being moved as a trial after a mass failure", moveNow},
-	{LowerOrdinal, problemAfter(5 * time.Minute), "a lower ordinal of the StatefulSet is moved first", "if this lasts, see the events of that pod"},
 	{HoldLimit, problemAfter(time.Minute), "as many Ready nodes are held as may be (--max-failing-nodes)", "the pod is moved when one of these holds is released"},
 	{"NodesHeld", problemAfter(time.Minute), "the nodes that could run the pod are held", "the pod is moved when one of these holds is released"},
 	{"LastNodeForPod", problemAfter(time.Minute), "the move would hold the last node that another pod can use", "uncordon or repair another node for that pod"},

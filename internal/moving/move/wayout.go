@@ -57,7 +57,7 @@ func (r Reason) AwaitsFence() bool {
 // endsIfOff reports whether a look at the machine is worth it. Kubernetes empties a tainted node whatever our limits.
 func (r Reason) endsIfOff() bool {
 	return r.AwaitsFence() || slices.Contains([]Reason{
-		BreakerOpen, BreakerHalfOpen, WorkloadBackoff, CordonedNotOff, PowerOffDelayed, StormSuspected, RateLimited, LowerOrdinal, HoldLimit,
+		BreakerOpen, BreakerHalfOpen, WorkloadBackoff, CordonedNotOff, PowerOffDelayed, StormSuspected, RateLimited, HoldLimit,
 		NeighbourOptedOut, OptedOut, SharedVolume, Maintenance, InProgress, NotDetached, AttachmentMissing, NoAnswer,
 	}, r)
 }
