@@ -24,6 +24,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -128,12 +129,7 @@ func New(cfg Config) (*Controller, error) {
 		}
 		return nil
 	})
-	c.controlPlanePods, errs[4] = kube.NewIndex(pods, "powerfence/control-plane", func(pod *v1.Pod) []string {
-		if kube.ControlPlaneComponent(pod) != "" {
-			return []string{""}
-		}
-		return nil
-	})
+	c.controlPlanePods, errs[4] = kube.NewIndex(pods, "powerfence/control-plane", controlplane.IndexPod)
 	c.nodesByIdentifier, errs[5] = kube.NewIndex(nodes.Informer(), "powerfence/identifier", identifiersOf)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("powerfence: %w", err)

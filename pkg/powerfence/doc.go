@@ -7,7 +7,7 @@
 //	reconcile.go   reads the node and runs its next step
 //	decide.go      chooses that step
 //	obstacles.go   says which machines may not be switched off, with trust.go (failed and missing tests),
-//	               limit.go, controlplane.go, localdisks.go and rate.go
+//	               limit.go, localdisks.go and rate.go
 //	cordon.go      only reads the power of a node that is cordoned, or has announced a shutdown
 //	readoff.go     finds machines that are off already, which need no wait and no limit
 //	reboot.go      gives a machine that has started the time to boot, and reboots one that stays hung after a storage fence

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -61,13 +62,13 @@ func (c *Controller) findReadObstacle(node *v1.Node) string {
 
 // harmFinder returns a function that says what else would be lost with a machine, or returns "".
 func (c *Controller) harmFinder(f *file, nodes []*v1.Node) func(*v1.Node) string {
-	plane := findControlPlane(nodes, c.controlPlanePods(""), c.isUp)
+	plane := controlplane.Find(nodes, c.controlPlanePods(""), c.isUp)
 	pinned := sync.OnceValue(func() pinnedVolumes {
 		volumes, _ := c.volumes.List(labels.Everything()) // listers do not fail
 		return findPinnedVolumes(volumes)
 	})
 	return func(node *v1.Node) string {
-		why := plane.findObstacle(node.Name)
+		why := plane.WhyNeeded(node.Name)
 		if why == "" && f.erasesDisks(node) {
 			return pinned().findObstacle(node)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -97,7 +98,7 @@ func (p Proof) findHarm(ctx context.Context, f *file, node *v1.Node, nodes []*v1
 		pods = append(pods, pointersTo(list.Items)...)
 	}
 	isUp := func(member *v1.Node) bool { return reportsReady(member) && p.hasFreshLease(ctx, member.Name) }
-	if why := findControlPlane(nodes, pods, isUp).findObstacle(node.Name); why != "" || !f.erasesDisks(node) {
+	if why := controlplane.Find(nodes, pods, isUp).WhyNeeded(node.Name); why != "" || !f.erasesDisks(node) {
 		return why, nil
 	}
 	volumes, err := p.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})

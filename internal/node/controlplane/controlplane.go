@@ -1,4 +1,6 @@
-package powerfence
+// Package controlplane says whether etcd and the API server can do without a node. The power fence spares a machine that
+// they need, and no remedy advises stopping it.
+package controlplane
 
 import (
 	"fmt"
@@ -24,11 +26,11 @@ type member struct {
 	problem string
 }
 
-// controlPlane has the roles, which count apart because they may be on different nodes.
-type controlPlane []role
+// Roles are the parts of the control plane. They count apart because they may be on different nodes.
+type Roles []role
 
-// findControlPlane finds the members by the labels of the nodes, and by the components' pods where there are any.
-func findControlPlane(nodes []*v1.Node, pods []*v1.Pod, isUp func(*v1.Node) bool) controlPlane {
+// Find finds the members by the labels of the nodes, and by the components' pods where there are any.
+func Find(nodes []*v1.Node, pods []*v1.Pod, isUp func(*v1.Node) bool) Roles {
 	serverPods, etcdPods := podsOfComponent(pods, kube.APIServer), podsOfComponent(pods, kube.Etcd)
 	var servers, etcd []*v1.Node
 	stacked := true
@@ -45,7 +47,7 @@ func findControlPlane(nodes []*v1.Node, pods []*v1.Pod, isUp func(*v1.Node) bool
 	if stacked { // etcd may run beside an API server without a pod that shows it
 		etcd = servers
 	}
-	return controlPlane{
+	return Roles{
 		{component: kube.Etcd, minOthers: 2, members: checkMembers(etcd, etcdPods, isUp)},
 		{component: kube.APIServer, minOthers: 1, members: checkMembers(servers, serverPods, isUp)},
 	}
@@ -90,8 +92,8 @@ func isReady(pod *v1.Pod) bool {
 	return slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool { return c.Type == v1.PodReady && c.Status == v1.ConditionTrue })
 }
 
-// findObstacle returns why the control plane cannot do without the node, or "".
-func (p controlPlane) findObstacle(node string) string {
+// WhyNeeded returns why the control plane cannot do without the node, or "".
+func (p Roles) WhyNeeded(node string) string {
 	for _, r := range p {
 		others := slices.DeleteFunc(slices.Clone(r.members), func(m member) bool { return m.node == node })
 		if len(others) == len(r.members) {
@@ -107,4 +109,25 @@ func (p controlPlane) findObstacle(node string) string {
 		}
 	}
 	return ""
+}
+
+// FailedPeer says what is wrong with another member of one of the node's roles, or returns "".
+func (p Roles) FailedPeer(node string) string {
+	for _, r := range p {
+		isMember := slices.ContainsFunc(r.members, func(m member) bool { return m.node == node })
+		for _, other := range r.members {
+			if isMember && other.node != node && other.problem != "" {
+				return other.problem
+			}
+		}
+	}
+	return ""
+}
+
+// IndexPod lists the pods of the control plane under the key "".
+func IndexPod(pod *v1.Pod) []string {
+	if kube.ControlPlaneComponent(pod) != "" {
+		return []string{""}
+	}
+	return nil
 }

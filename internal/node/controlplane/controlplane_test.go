@@ -1,4 +1,4 @@
-package powerfence
+package controlplane
 
 import (
 	"fmt"
@@ -34,20 +34,21 @@ func TestEachRoleOfTheControlPlaneCountsApart(t *testing.T) {
 	} {
 		var nodes []*v1.Node
 		var pods []*v1.Pod
+		down := map[*v1.Node]bool{}
 		for i, words := range tc.nodes {
-			node := newNode(fmt.Sprint("n", i))
+			node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("n", i)}}
 			nodes = append(nodes, node)
 			for word := range strings.FieldsSeq(words) {
 				if status, isPod := map[byte]v1.ConditionStatus{'+': v1.ConditionTrue, '-': v1.ConditionFalse}[word[0]]; isPod {
 					pods = append(pods, cachedStaticPod(word[1:], node.Name, status))
 				} else if word == "down" {
-					node.Status.Conditions = ready(v1.ConditionUnknown)
+					down[node] = true
 				} else {
 					metav1.SetMetaDataLabel(&node.ObjectMeta, "node-role.kubernetes.io/"+word, "")
 				}
 			}
 		}
-		if got := findControlPlane(nodes, pods, reportsReady).findObstacle("n0"); (got == "") != (tc.want == "") || !strings.Contains(got, tc.want) {
+		if got := Find(nodes, pods, func(node *v1.Node) bool { return !down[node] }).WhyNeeded("n0"); (got == "") != (tc.want == "") || !strings.Contains(got, tc.want) {
 			t.Errorf("%s: obstacle %q, want %q", name, got, tc.want)
 		}
 	}
@@ -58,6 +59,6 @@ func cachedStaticPod(component, node string, ready v1.ConditionStatus) *v1.Pod {
 		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: component + "-" + node, Labels: map[string]string{"component": component}},
 		Spec:       v1.PodSpec{NodeName: node}, Status: v1.PodStatus{Conditions: []v1.PodCondition{{Type: v1.PodReady, Status: ready}}},
 	}
-	must(kube.Trim(pod))
+	_, _ = kube.Trim(pod) // it trims in place, and does not fail for a pod
 	return pod
 }
