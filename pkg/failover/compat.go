@@ -57,9 +57,9 @@ func (vol volumePlan) answer(subject move.Subject) Answer {
 
 func reasonOf(f move.Finding, subject move.Subject) Reason {
 	if f.Reason == move.NeighbourOptedOut { // only ha-sidecar status distinguishes the two
-		f.Reason, f.Remedy = move.OptedOut, f.RemedyFor(subject)
+		f.Reason, f.Remedy = move.OptedOut, cmp.Or(f.Remedy, f.Reason.Row().Remedy)
 	}
-	return Reason{Code: Code(f.Reason), Action: Action(f.Effect()), Message: f.Message(subject), Look: f.Until}
+	return Reason{Code: Code(f.Reason), Action: Action(f.Effect()), Message: f.EventMessage(subject), Look: f.Until}
 }
 
 // render returns the closure as plain names.

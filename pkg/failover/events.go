@@ -192,15 +192,10 @@ func eventDelay(a Answer) time.Duration {
 	if code == CodeDetaching || code == CodeNoUser {
 		return idleGrace // only the wait after an unconfirmed failure is longer
 	}
-	if a.Action != ActionWait {
+	if a.Action != ActionWait || move.Reason(code).Row().EventAtOnce {
 		return 0
 	}
-	switch code {
-	case CodeStalled, CodeBreakerOpen, CodeBreakerHalfOpen, CodeHoldLimit, CodeNodesHeld, CodeLastNode, CodeBackoff, CodeMaintenance, CodeNodeOverdue, codeFenceOrdered:
-		return 0
-	default:
-		return waitEventDelay
-	}
+	return waitEventDelay
 }
 
 // maxMessage bounds an event's message below the 1024 bytes of the API.

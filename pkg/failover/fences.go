@@ -264,3 +264,15 @@ func checkTaintVeto(s situation, m *plannedMove) move.Findings {
 	}
 	return nil
 }
+
+// whySpared returns why no remedy may advise switching off the machine, as far as a plan knows, or "".
+func (n *nodePlan) whySpared(c *clusterView) string {
+	switch {
+	case n.state.Responds():
+	case slices.ContainsFunc(n.pods, func(p *podView) bool { return vetoOf(c, p.pod).Reason != "" }):
+		return "a pod there has opted out"
+	case n.state.ShowsLife && c.Memory.Breaker.Open:
+		return "it still answers while several nodes fail, so its pods probably work"
+	}
+	return ""
+}

@@ -66,11 +66,8 @@ func explainNotDetached(c *clusterView, m *plannedMove, since time.Time) move.Fi
 		}
 	}
 	f.Detail += ", but the node has not unmounted it, so Kubernetes attaches it to no other node"
-	switch {
-	case n.state.Deleted():
+	if n.state.Deleted() {
 		f.Remedy = n.explain(c, move.Objection{Reason: move.NoFence}).Remedy
-	case isStuck(c, m.cause.key):
-		f.Remedy = rebootRemedy(n)
 	}
 	return f
 }
@@ -78,11 +75,6 @@ func explainNotDetached(c *clusterView, m *plannedMove, since time.Time) move.Fi
 // isStuck reports whether a volume's only failure is that its node does not release it.
 func isStuck(c *clusterView, key volume.Key) bool {
 	return c.verdicts[key].Source == volume.SourceStuck
-}
-
-// rebootRemedy is the way out on a node that responds, for which confirm-off is refused.
-func rebootRemedy(n *nodePlan) string {
-	return "drain node " + n.name + " and reboot it; if it cannot boot, power it off and then " + n.subject.DeclareOff()
 }
 
 // findWaitingPod returns a pod that waits to mount or unmount a volume, or nil. It has the workload's opt-out.

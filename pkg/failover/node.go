@@ -72,6 +72,7 @@ func newNodePlan(c *clusterView, name string, fences []volume.FenceOffer) *nodeP
 	n.lostStorage = n.hasLostStorage(c)
 	n.chooseWays(c)
 	n.subject = move.Subject{Node: name, Sidecar: !c.drivers.IsCluster(), NodeDeleted: n.state.Deleted(), SharedDisk: slices.ContainsFunc(n.pods, (*podView).scatters)}
+	n.subject.Spared = n.whySpared(c)
 	return n
 }
 

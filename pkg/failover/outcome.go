@@ -75,8 +75,8 @@ func (o outcome) asOutage(subject move.Subject) status.Outcome {
 
 // asForecast words the outcome of a failure that has not. A reason that describes an outage begins with the premise.
 func (o outcome) asForecast(subject move.Subject, premise string) status.Outcome {
-	if row := o.why.Reason.Forecast(); row != o.why.Reason.Row() {
-		o.why.Detail, o.why.Remedy = premise+cmp.Or(o.why.Detail, row.Meaning), cmp.Or(o.why.Remedy, subject.Reword(row.Remedy))
+	if row := o.why.Reason.Forecast(); row.Risk+row.Prevention != "" {
+		o.why.Detail, o.why.Remedy = premise+cmp.Or(o.why.Detail, row.Meaning), cmp.Or(o.why.Remedy, row.Remedy)
 	}
 	return o.asOutage(subject)
 }

@@ -176,7 +176,7 @@ func checkStayingPods(s situation, m *plannedMove) move.Findings {
 		case code == CodeNowhereToGo && mismatch: // no pod fits anywhere before its claims are in order
 		case code == CodeCannotStop && isStuck(s.clusterView, m.cause.key):
 			detail := fmt.Sprintf("node %s renews its Lease but has not stopped pod %s, and no fence is available on a node that responds", m.node.name, move.PodName(p.pod))
-			causes = append(causes, move.Finding{Reason: move.CannotStop, Detail: detail, Remedy: rebootRemedy(m.node)})
+			causes = append(causes, move.Finding{Reason: move.CannotStop, Detail: detail})
 		case code == CodeSharedVolume:
 			kept = append(kept, m.node.explain(s.clusterView, p.objection))
 		default:
@@ -225,7 +225,7 @@ func (n *nodePlan) explain(c *clusterView, o move.Objection) move.Finding {
 	case o.Reason != move.NoFence && o.Reason != move.AttachNotRequired:
 	case n.state.Deleted():
 		f.Detail = "node " + n.name + " was deleted while it was not Ready, and no fence is available"
-		f.Remedy = "set --trust-node-deletion (failover.trustNodeDeletion in the chart) if a Node is only deleted once its machine is gone; or make sure that the machine is off, and " + n.subject.DeclareOff()
+		f.Remedy = "set --trust-node-deletion (failover.trustNodeDeletion in the chart) if a Node is only deleted once its machine is gone"
 	default:
 		f.Note = move.Join(". ", c.Policy.FenceProblem, n.explainUntrustedTaint())
 	}

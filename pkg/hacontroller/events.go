@@ -105,7 +105,9 @@ var releasedNames = map[move.Reason]Reason{move.DaemonSet: ReasonDaemonSet, move
 func reasonOf(r move.Reason) Reason { return cmp.Or(releasedNames[r], Reason(r)) }
 
 // Sentence explains the reason to users, and what they can do.
-func (r Reason) Sentence() string { return r.inTable().Explain("") }
+func (r Reason) Sentence() string {
+	return move.Finding{Reason: r.inTable()}.EventMessage(move.Subject{})
+}
 
 func (r Reason) inTable() move.Reason {
 	for inTable, released := range releasedNames {

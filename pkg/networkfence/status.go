@@ -65,7 +65,7 @@ func (f *Fencer) Problems() (problems []status.Problem) {
 }
 
 // Qualify marks the forecasts that rely on a guessed address as unproven.
-func (f *Fencer) Qualify(pods []status.Pod) { move.Qualify(pods, move.ByName, f.Caveats()) }
+func (f *Fencer) Qualify(pods []status.Pod) { move.Qualify(pods, f.Caveats()) }
 
 // Caveats returns the check behind Qualify.
 func (f *Fencer) Caveats() move.Check {

@@ -156,7 +156,7 @@ func (c *Controller) findSilentDevices(t trust) (problems []status.Problem) {
 
 // Qualify adds to the forecasts of a power fence what is no obstacle to trying it: its delay, a missing proof or
 // answer, calls that fail, and a device that loses power with its machine.
-func (c *Controller) Qualify(pods []status.Pod) { move.Qualify(pods, move.ByName, c.Caveats()) }
+func (c *Controller) Qualify(pods []status.Pod) { move.Qualify(pods, c.Caveats()) }
 
 // Caveats returns the check behind Qualify, for one round of forecasts.
 func (c *Controller) Caveats() move.Check {
@@ -189,7 +189,7 @@ func (c *Controller) expected(t trust, node *v1.Node) []method {
 
 func (c *Controller) findCaveats(t trust, node *v1.Node, losesPower bool) (caveats []move.Caveat) {
 	add := func(result status.Result, reason move.Reason, detail string) {
-		caveats = append(caveats, move.Caveat{Result: result, Finding: move.Finding{Reason: reason, Detail: detail, Remedy: reason.Forecast().Remedy}})
+		caveats = append(caveats, move.Caveat{Result: result, Finding: move.Finding{Reason: reason, Detail: detail}})
 	}
 	wait, expected := c.waits.get(node.Name), c.expected(t, node)
 	stuck := wait.LastError != "" || c.cfg.Clock.Now().After(wait.Deadline)

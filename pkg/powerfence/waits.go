@@ -86,10 +86,10 @@ func (c *Controller) Waits() (all []status.Wait) {
 }
 
 // correctForReturn replaces the wait of a node that has come back during a call to its device, which may take minutes.
-// The old remedy would have a user switch off a machine that works.
 func (c *Controller) correctForReturn(wait status.Wait) status.Wait {
 	node, err := c.nodes.Get(wait.Node)
-	if err != nil || !move.Reason(wait.Reason).MayDeclareOff() || !c.stateOf(node).Alive() {
+	awaitsOff := wait.Reason == string(waitOff) || wait.Reason == string(waitCordoned)
+	if err != nil || !awaitsOff || !c.stateOf(node).Alive() {
 		return wait
 	}
 	wait.Reason, wait.Remedy = string(waitUncertain), ""
@@ -146,7 +146,7 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 	if at := c.quotas.turnOf(job{node.Name, string(next)}); at.After(c.cfg.Clock.Now()) {
 		wait.Message += "; to spare the platform's quota, the next attempt is at " + at.UTC().Format(time.TimeOnly+" MST")
 	}
-	wait.Reason, wait.Remedy = string(reason), reason.Remedy(move.ByName(node.Name))
+	wait.Reason, wait.Remedy = string(reason), reason.Row().Remedy
 	return wait
 }
 

@@ -49,6 +49,16 @@ const (
 	Stuck Failure = "Stuck"
 )
 
+// PodState is how well a pod is.
+type PodState string
+
+// A pod has a node, then its volumes and its sandbox, and then is Ready.
+const (
+	PodScheduled PodState = "Scheduled"
+	PodStarted   PodState = "Started"
+	PodReady     PodState = "Ready"
+)
+
 // AnnotationLastMove on a PersistentVolume has its PastMove as JSON, in format version 1. It is for people: no
 // decision depends on it.
 const AnnotationLastMove = "ha-sidecar.io/last-move"
@@ -63,7 +73,9 @@ type PastMove struct {
 	From    string    `json:"from"`
 	// OwnerKind is the kind of the pods' controller. It is set if a successor was still missing after the move.
 	OwnerKind string `json:"ownerKind,omitempty"`
-	// Failed is when the failure began, and Recovered when the successor was Ready. Either may be unknown.
+	// Before is how well the pods were before the failure. It may be unknown.
+	Before PodState `json:"before,omitempty"`
+	// Failed is when the failure began, and Recovered when the successor was as well as that. Either may be unknown.
 	Failed    time.Time `json:"failed,omitzero"`
 	Recovered time.Time `json:"recovered,omitzero"`
 	// Confirmed, Fenced, Recreated and Attached lie between those two. Each may be unknown, and an eviction has no fence.

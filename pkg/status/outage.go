@@ -3,7 +3,7 @@ package status
 import "time"
 
 // Outage is a covered pod that is down now for a cause outside its own program. After a failure of a node or a volume,
-// it lasts until a successor is Ready.
+// it lasts until a successor is as well as the pod was, which usually means Ready.
 type Outage struct {
 	// Name is that of the pod which is down: the old one, or its successor once there is one.
 	Namespace string `json:"namespace"`
@@ -27,7 +27,7 @@ type Outage struct {
 	// Next is what is expected by NextBy. It is empty if the outage is not known to end by itself.
 	Next   string    `json:"next,omitempty"`
 	NextBy time.Time `json:"nextBy,omitzero"`
-	// Remedy is the way out of a blocked outage. Command is its one command, if there is one.
+	// Remedy is the way out of a blocked outage, or past a limit or a denied eviction. Command is its one command, if there is one.
 	Remedy  string `json:"remedy,omitempty"`
 	Command string `json:"command,omitempty"`
 }

@@ -66,7 +66,7 @@ func TestStatusPromisesNoMoveWithoutTheDriver(t *testing.T) {
 	r.wantProblems(t, "DriverNotReady", "log of the driver's container")
 	pods := []status.Pod{{DeadNode: status.Outcome{Result: status.Moves, Way: status.Fence}}}
 	_, checks := r.checkDriver()
-	if move.Qualify(pods, move.ByName, checks...); pods[0].DeadNode.Protected() {
+	if move.Qualify(pods, checks...); pods[0].DeadNode.Protected() {
 		t.Errorf("the forecast is %+v", pods[0].DeadNode)
 	}
 }

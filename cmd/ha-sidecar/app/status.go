@@ -146,7 +146,7 @@ func (r *reporter) report(ctx context.Context, q survey.Query) (report status.Re
 	}
 	if len(checks) > 0 {
 		report.Pods = slices.Clone(report.Pods) // they are the survey's
-		move.Qualify(report.Pods, move.ByName, checks...)
+		move.Qualify(report.Pods, checks...)
 	}
 	in.Problems = slices.Concat(r.process.checkLeases(r.drivers.Name()), problems, in.Problems)
 	if r.others != nil {

@@ -118,7 +118,7 @@ func withUnwatched(pod status.Pod, complete bool) status.Pod {
 	}
 	if complete && len(pod.Unwatched) > 0 {
 		missing = status.Outcome{
-			Result: status.Blocked, Reason: string(move.NotWatched), Remedy: move.NotWatched.Row().Remedy,
+			Result: status.Blocked, Reason: string(move.NotWatched), Remedy: move.NotWatched.Forecast().Remedy,
 			Message: "no ha-sidecar watches the volume of claim " + strings.Join(pod.Unwatched, ", "),
 		}
 	}

@@ -74,7 +74,7 @@ func massFailure() []status.Report {
 	for _, i := range []int{0, 1, 2, 4, 5} {
 		in.Breaker.Failing = append(in.Breaker.Failing, r.Pods[i].Node)
 		m := status.Move{Node: r.Pods[i].Node, Pods: statefulPods[i : i+1], Step: status.Waiting}
-		in.Moves = append(in.Moves, move.Progress{Move: m, Why: move.Finding{Reason: move.BreakerOpen, Detail: why}}.Word(move.ByName(m.Node)))
+		in.Moves = append(in.Moves, move.Progress{Move: m, Why: move.Finding{Reason: move.BreakerOpen, Detail: why}}.Word(move.Subject{Node: m.Node}))
 	}
 	in.Nodes = []status.Node{
 		{Name: "worker-8", HeldSince: now.Add(-4 * time.Minute), Hold: heldAfterEviction},

@@ -95,7 +95,7 @@ func TestResultDecidesWhetherAFenceIsUsedAndProtects(t *testing.T) {
 		}
 		fenced := status.Outcome{Result: status.Moves, Way: status.Fence}
 		pods := []status.Pod{{Namespace: "shop", Name: "db", DeadNode: fenced, PowerLoss: fenced, Stopped: status.Outcome{Result: status.Moves, Way: status.MachineOff}}}
-		move.Qualify(pods, move.ByName, trust.Caveats)
+		move.Qualify(pods, trust.Caveats)
 		if p := pods[0]; p.DeadNode.Unproven != (step.stored == "") || p.PowerLoss != p.DeadNode || p.Stopped.Unproven {
 			t.Errorf("%+v: %+v", step, p)
 		}

@@ -47,16 +47,23 @@ func (f *Fencer) Problems() (problems []status.Problem) {
 // Waits returns the detaches that the attacher has not acknowledged.
 func (f *Fencer) Waits() (waits []status.Wait) {
 	for _, va := range f.pinned() {
-		if va.DeletionTimestamp == nil || Acknowledged(va) {
-			continue
+		if wait, pending := WaitOf(va); pending {
+			waits = append(waits, wait)
 		}
-		reason, message := describeWait(va)
-		waits = append(waits, status.Wait{
-			Node: va.Spec.NodeName, Reason: string(reason), Message: message, LastError: detachError(va),
-			Since: va.DeletionTimestamp.Time, Deadline: va.DeletionTimestamp.Add(reason.Deadline().After),
-		})
 	}
 	return waits
+}
+
+// WaitOf describes the detach of a VolumeAttachment, if that was requested and is not acknowledged.
+func WaitOf(va *storagev1.VolumeAttachment) (_ status.Wait, pending bool) {
+	if va.DeletionTimestamp == nil || Acknowledged(va) {
+		return status.Wait{}, false
+	}
+	reason, message := describeWait(va)
+	return status.Wait{
+		Node: va.Spec.NodeName, Reason: string(reason), Message: message, LastError: detachError(va),
+		Since: va.DeletionTimestamp.Time, Deadline: va.DeletionTimestamp.Add(reason.Deadline().After),
+	}, true
 }
 
 func describeWait(va *storagev1.VolumeAttachment) (move.Reason, string) {
@@ -71,7 +78,7 @@ func explainWait(va *storagev1.VolumeAttachment) string {
 	if last := detachError(va); last != "" {
 		message += " (" + last + ")"
 	}
-	return reason.Explain(message)
+	return move.Finding{Reason: reason, Detail: message}.Message(move.Subject{})
 }
 
 func detachError(va *storagev1.VolumeAttachment) string {

@@ -1,6 +1,7 @@
 package move
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -35,9 +36,8 @@ const Unproven status.Result = "Unproven"
 // Check returns the caveats of a pod that would leave its node in a way. It does not change the pod.
 type Check func(pod *status.Pod, scenario Scenario, way status.Way) []Caveat
 
-// Qualify applies the caveats of all checks to the pods that would move. subjectOf is asked only for a remedy
-// that depends on the node.
-func Qualify(pods []status.Pod, subjectOf func(node string) Subject, checks ...Check) {
+// Qualify applies the caveats of all checks to the pods that would move.
+func Qualify(pods []status.Pod, checks ...Check) {
 	for i := range pods {
 		pod := &pods[i]
 		for scenario, o := range OutcomesOf(pod) {
@@ -47,18 +47,12 @@ func Qualify(pods []status.Pod, subjectOf func(node string) Subject, checks ...C
 			}
 			for _, check := range checks {
 				for _, c := range check(pod, Scenario(scenario), way) {
-					if c.Remedy == "" && c.Reason.MayDeclareOff() {
-						c.Remedy = c.Reason.Remedy(subjectOf(pod.Node))
-					}
 					*o = c.Weaken(*o)
 				}
 			}
 		}
 	}
 }
-
-// ByName is the Subject of a node of which nothing else is known.
-func ByName(node string) Subject { return Subject{Node: node} }
 
 // severities orders the results of caveats, from the mildest.
 var severities = []status.Result{status.Moves, status.Delayed, Unproven, status.Unknown, status.Blocked}
@@ -73,7 +67,7 @@ func severityOf(o status.Outcome) int {
 // Weaken never makes an outcome better. The first of the most severe caveats explains it.
 func (c Caveat) Weaken(o status.Outcome) status.Outcome {
 	if slices.Index(severities, c.Result) > severityOf(o) {
-		o.Reason, o.Message, o.Remedy = string(c.Reason), c.Explanation(), c.RemedyFor(Subject{})
+		o.Reason, o.Message, o.Remedy = string(c.Reason), c.Explanation(), cmp.Or(c.Remedy, c.Reason.Forecast().Remedy)
 	}
 	switch {
 	case o.Result == status.Blocked:

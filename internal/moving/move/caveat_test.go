@@ -35,19 +35,17 @@ func TestTheMostSevereCaveatDecidesInAnyOrder(t *testing.T) {
 		c.want.Reason, c.want.Message, c.want.Remedy = string(row.Reason), row.Meaning, row.Remedy
 		for _, checks := range [][]Check{{checkWith(c.mild), checkWith(c.severe)}, {checkWith(c.severe), checkWith(c.mild)}} {
 			pods := aFencedPod()
-			if Qualify(pods, ByName, checks...); pods[0].DeadNode != c.want || pods[0].LostPath != (status.Outcome{}) {
+			if Qualify(pods, checks...); pods[0].DeadNode != c.want || pods[0].LostPath != (status.Outcome{}) {
 				t.Errorf("%s and %s: %+v, want %+v", c.mild.Reason, c.severe.Reason, pods[0], c.want)
 			}
 		}
 	}
 }
 
-func TestRemedyOfACaveatFitsItsNode(t *testing.T) {
-	for want, subject := range map[string]Subject{ConfirmOff + " n1": {Node: "n1"}, "scale the workloads": {Node: "n1", SharedDisk: true}} {
-		pods := aFencedPod()
-		Qualify(pods, func(string) Subject { return subject }, checkWith(Caveat{Finding{Reason: PowerOff}, status.Blocked}))
-		if remedy := pods[0].DeadNode.Remedy; !strings.Contains(remedy, want) {
-			t.Errorf("%+v: %s", subject, remedy)
-		}
+func TestRemedyOfACaveatPrevents(t *testing.T) {
+	pods := aFencedPod()
+	Qualify(pods, checkWith(Caveat{Finding{Reason: DisruptionBudget}, status.Blocked}))
+	if remedy := pods[0].DeadNode.Remedy; !strings.Contains(remedy, "--override-pdb") || strings.Contains(remedy, "delete") {
+		t.Error(remedy)
 	}
 }

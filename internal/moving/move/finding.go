@@ -52,9 +52,6 @@ func (f Finding) meaning() string {
 	return cmp.Or(f.Detail, f.Reason.Row().Meaning)
 }
 
-// RemedyFor returns what to do on a node.
-func (f Finding) RemedyFor(s Subject) string { return cmp.Or(f.Remedy, f.Reason.Remedy(s)) }
-
 // Join joins two parts of a message, of which either may be empty.
 func Join(separator, first, second string) string {
 	if first == "" || second == "" {

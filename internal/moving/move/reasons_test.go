@@ -73,13 +73,14 @@ func TestEveryReasonHasOneRowAndEveryRowAReason(t *testing.T) {
 	}
 }
 
-func TestExplain(t *testing.T) {
-	for got, want := range map[string]string{
-		ScopeInvalid.Explain(""):            "ha-sidecar.io/failover has an unknown value; set it to enabled or disabled",
-		ScopeInvalid.Explain("pod a has x"): "pod a has x; set it to enabled or disabled",
-		Mirror.Explain("pod a is static"):   "pod a is static",
+func TestEventMessage(t *testing.T) {
+	for f, want := range map[Finding]string{
+		{Reason: ScopeInvalid}:                                   "ha-sidecar.io/failover has an unknown value; set it to enabled or disabled",
+		{Reason: ScopeInvalid, Detail: "pod a has x"}:            "pod a has x; set it to enabled or disabled",
+		{Reason: HoldOff, Detail: "it waits"}:                    "it waits",
+		{Reason: NoFence, Detail: "it stays", Remedy: "do this"}: "it stays; do this; kubectl ha-sidecar status shows the quickest safe way out",
 	} {
-		if got != want {
+		if got := f.EventMessage(Subject{}); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
@@ -105,6 +106,14 @@ The metric of refused steps spells DaemonSetPod as DaemonSet, and OwnerlessPod a
 // setting matches the flags, annotations and taints in a sentence.
 var setting = regexp.MustCompile(`(--|ha-sidecar\.io/|node\.kubernetes\.io/)[a-z-]+(=[a-z-]+)?`)
 
+func renderRemedy(row Row) string {
+	remedy := row.Remedy
+	if row.EndsIfOff {
+		remedy = Join("; or ", remedy, "`confirm-off`, if `status` advises it")
+	}
+	return Join(". To prevent it: ", remedy, row.Prevention)
+}
+
 func renderPage() string {
 	var page strings.Builder
 	page.WriteString(pageHead)
@@ -112,21 +121,21 @@ func renderPage() string {
 		effect      Effect
 		title, text string
 	}{
-		{Refuses, "Refused", "The pod stays until the cause is removed."},
+		{Refuses, "Refused", "The pod stays until the cause is removed. If it is down, the critical alert fires."},
 		{Reports, "Reported", "There is nothing that ha-sidecar can move."},
 		{Permits, "Moved", "These explain a move."},
 	} {
 		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n| Reason | Meaning | What to do |\n|---|---|---|\n", section.title, section.text)
 		for _, row := range rows {
 			if row.Effect == section.effect {
-				page.WriteString(setting.ReplaceAllString(fmt.Sprintf("| %s | %s | %s |\n", row.Reason, row.Meaning, row.Reason.Remedy(Subject{})), "`$0`"))
+				page.WriteString(setting.ReplaceAllString(fmt.Sprintf("| %s | %s | %s |\n", row.Reason, row.Meaning, renderRemedy(row)), "`$0`"))
 			}
 		}
 	}
 	page.WriteString(waitsHead)
 	for _, w := range waits {
-		after := cmp.Or(w.deadline.SetBy, strings.Replace(w.deadline.After.String(), "m0s", "m", 1))
-		line := fmt.Sprintf("| %s | %s | %s | %s | %s |\n", w.reason, w.meaning, after, cmp.Or(w.deadline.Then, "a problem"), w.reason.Remedy(Subject{}))
+		after := cmp.Or(w.Deadline.SetBy, strings.Replace(w.Deadline.After.String(), "m0s", "m", 1))
+		line := fmt.Sprintf("| %s | %s | %s | %s | %s | %s |\n", w.Reason, w.Meaning, after, cmp.Or(w.Deadline.Then, "a problem"), w.Pages, renderRemedy(w))
 		page.WriteString(setting.ReplaceAllString(line, "`$0`"))
 	}
 	return page.String()
@@ -138,14 +147,27 @@ const waitsHead = `
 A move, a hold or a fence goes on by itself when the cause has passed. Each wait has a deadline, at which ha-sidecar goes on if that is safe.
 Otherwise the wait becomes the problem WaitOverdue of [status](../operate/status.md), which has an alert. No timer ends a wait for the proof that a node has stopped writing.
 
-| Reason | Meaning | Deadline | Then | What to do |
-|---|---|---|---|---|
+"Pages" is when a pod that is down fires the critical alert. An earlier deadline fires it too, and so does an outage of 10 minutes.
+
+| Reason | Meaning | Deadline | Then | Pages | What to do |
+|---|---|---|---|---|---|
 `
 
-func TestEveryWaitHasADeadline(t *testing.T) {
+func TestEveryRowIsComplete(t *testing.T) {
 	for _, row := range rows {
-		if row.Effect == Delays && row.Reason.Deadline().After <= 0 {
-			t.Errorf("%s has no deadline: move its row to waits.go", row.Reason)
+		delays, endsByItself := row.Effect == Delays, row.Deadline.Then != ""
+		for fault, found := range map[string]bool{
+			"no effect":          row.Effect == "",
+			"no meaning":         row.Meaning == "",
+			"no rule for paging": row.Pages == "",
+			"a deadline that does not fit its effect":        delays != (row.Deadline.After > 0),
+			"a rule for paging that does not fit its effect": row.Pages != Never && delays == (row.Pages == AtOnce),
+			"no remedy, although it can page":                row.Pages != Never && !endsByItself && row.Remedy == "",
+			"a reboot that is not its Action":                strings.Contains(row.Remedy, "reboot") != (row.Action == Reboot),
+		} {
+			if found {
+				t.Errorf("the row of %s has %s", row.Reason, fault)
+			}
 		}
 	}
 }

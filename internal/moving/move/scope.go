@@ -3,6 +3,7 @@ package move
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -20,6 +21,15 @@ const (
 
 // IsScope reports whether volume.ScopeKey can have a value.
 func IsScope(value string) bool { return value == scopeEnabled || value == scopeDisabled }
+
+// Covers reports whether a pod has a watched volume, is not tied to its node by its controller, and has not opted out. It
+// is the one answer for the plans, status and init. owner is as in CheckScope.
+func (r Reader) Covers(pod, owner *v1.Pod, isWatched func(*v1.PersistentVolume) bool) bool {
+	if tied := CheckOwner(pod).Reason; tied == DaemonSet || tied == Mirror {
+		return false
+	}
+	return slices.ContainsFunc(r.VolumesOf(pod), isWatched) && !IsChosen(r.CheckScope(pod, owner).Reason)
+}
 
 // CheckScope applies the opt-out and the opt-in. The pod, its claims and its StatefulSet override its namespace, and
 // among them an opt-out wins. owner is the pod with which it is fenced as one, or nil.

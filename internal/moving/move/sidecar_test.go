@@ -8,7 +8,7 @@ import (
 func TestRemediesOfASidecarNameItsOwnSettings(t *testing.T) {
 	sidecar := Subject{Sidecar: true}
 	for _, row := range rows {
-		for _, remedy := range []string{row.Reason.Remedy(sidecar), sidecar.Reword(row.Reason.Forecast().Remedy)} {
+		for _, remedy := range []string{(Finding{Reason: row.Reason}).RemedyFor(sidecar), sidecar.Reword(row.Reason.Forecast().Remedy)} {
 			if strings.Contains(remedy, "cluster.fences") {
 				t.Errorf("%s advises: %s", row.Reason, remedy)
 			}

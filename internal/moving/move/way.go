@@ -1,6 +1,6 @@
 // Package move has the rule that decides how a pod may leave its node (way.go), the facts about a pod that
 // the rule needs (objects.go, pod.go, scope.go, disk.go, shareddisk.go, successor.go), the order of the fences (ladder.go), and the table of all reasons for and against
-// a move (reasons.go, finding.go).
+// a move (row.go, finding.go).
 //
 // pkg/failover applies the rule to the caches, and pkg/hacontroller applies it again to live objects.
 package move

@@ -2,28 +2,10 @@ package move
 
 import (
 	"cmp"
-	"slices"
+
+	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
-)
-
-// The reasons that only an outage has.
-const (
-	StepHolding     Reason = "Holding"
-	StepEvicting    Reason = "Evicting"
-	StepFencing     Reason = "Fencing"
-	StepDeleting    Reason = "Deleting"
-	StepDetaching   Reason = "AwaitingDetach"
-	StepStarting    Reason = "Starting"
-	OnlyObserving   Reason = "OnlyObserving"
-	NoAnswer        Reason = "NoAnswer"
-	NoSuccessor     Reason = "NoSuccessor"
-	Unscheduled     Reason = "Unscheduled"
-	AwaitingNode    Reason = "AwaitingNode"
-	AwaitingAttach  Reason = "AwaitingAttach"
-	AwaitingKubelet Reason = "AwaitingKubelet"
-	CannotStart     Reason = "CannotStart"
-	NodeFlaps       Reason = "NodeFlaps"
 )
 
 // ConfirmOff is the command that declares a machine off.
@@ -32,9 +14,14 @@ const ConfirmOff = "kubectl ha-sidecar confirm-off"
 // Subject is what a remedy depends on. The zero value stands for any node.
 type Subject struct {
 	Node string
-	// Confirmable is true if confirm-off would accept the node, and change something.
-	Confirmable             bool
-	NodePaused, NodeDeleted bool
+	// Confirmable is true if confirm-off would accept the node, and change something. Only status finds that out, together
+	// with the next two fields, so no event advises switching off the machine of a Node.
+	Confirmable bool
+	// Spared is why the machine must not be switched off, or "".
+	Spared string
+	// FailedPeer is what is wrong with another member of the control plane, if the node is one.
+	FailedPeer                        string
+	NodeHeld, NodePaused, NodeDeleted bool
 	// SharedDisk is true if pods of the node share a disk filesystem that Kubernetes would mount twice.
 	SharedDisk bool
 	// Sidecar is true if ha-sidecar runs beside a driver.
@@ -49,67 +36,60 @@ func (s Subject) Reword(remedy string) string {
 	return remedy
 }
 
-// AwaitsFence reports whether the proof that the machine is off would end the wait or the refusal.
-func (r Reason) AwaitsFence() bool {
-	return slices.Contains([]Reason{NoFence, FenceNotTrusted, AttacherMayThaw, AttachNotRequired, UnsafeVolume, StepFencing, NoPowerFence, PowerOff, SidecarFirst, NoUser, NotStopped, DetachPending, DetachUnconfirmed, ProofLost}, r)
-}
-
-// endsIfOff reports whether a look at the machine is worth it. Kubernetes empties a tainted node whatever our limits.
-func (r Reason) endsIfOff() bool {
-	return r.AwaitsFence() || slices.Contains([]Reason{
-		BreakerOpen, BreakerHalfOpen, WorkloadBackoff, CordonedNotOff, PowerOffDelayed, StormSuspected, RateLimited, HoldLimit,
-		NeighbourOptedOut, OptedOut, SharedVolume, Maintenance, InProgress, NotDetached, AttachmentMissing, NoAnswer,
-	}, r)
-}
-
-// WayOut returns the remedy of a blocked outage, and its one command if there is one. No command stops a pod that works.
-func (f Finding) WayOut(s Subject) (remedy, command string) {
-	switch r := f.Reason; {
-	case s.Confirmable && !s.SharedDisk && r.endsIfOff():
+// WayOut returns the remedy of a pod's outage, and its one command if there is one. No command stops a pod that works.
+func (f Finding) WayOut(s Subject, pod *v1.Pod) (remedy, command string) {
+	switch row := f.Reason.Row(); {
+	case row.EndsIfOff && s.Confirmable && !s.SharedDisk && s.Spared == "":
 		return "check that the machine of node " + s.Node + " is off, and only then confirm it", ConfirmOff + " " + s.Node
-	case r == Maintenance:
+	case row.Action == Uncordon && s.Spared == "":
 		command = "kubectl uncordon " + s.Node
-	case r == Paused && s.NodePaused:
+	case row.Action == Resume && s.NodePaused:
 		command = "kubectl annotate node " + s.Node + " " + volume.AnnotationPaused + "-"
+	case row.Action == DeletePod && pod.Spec.NodeName == s.Node && pod.DeletionTimestamp == nil:
+		command = "kubectl delete pod -n " + pod.Namespace + " " + pod.Name
+		if !s.NodeHeld {
+			command = "kubectl cordon " + s.Node + " && " + command
+		}
 	}
 	return f.RemedyFor(s), command
 }
 
-// A node that responds has pods that work, so it is drained first.
-const (
-	ifSilent   = "if the node does not respond,"
-	drainFirst = "or drain the node first, so that its other pods leave in order; then"
-)
-
-// leadsToOff has the reasons whose last resort is to declare the machine off, with the words that lead to that step.
-var leadsToOff = map[Reason]string{
-	AttachNotRequired: "or", NoFence: "or", PowerOff: "or", CordonedNotOff: "or",
-	FenceNotTrusted: "or, " + ifSilent, UnsafeVolume: "or, " + ifSilent,
-	BreakerOpen: ifSilent, BreakerHalfOpen: ifSilent, DetachPending: ifSilent, DetachUnconfirmed: ifSilent,
-	AttacherMayThaw: "to move the pod now,", NoPowerFence: "to move the pod now,",
-	CannotStop: drainFirst, NotStopped: drainFirst,
-	ProofLost: "otherwise",
-}
-
-// MayDeclareOff reports whether the reason's remedy depends on its Subject.
-func (r Reason) MayDeclareOff() bool { return leadsToOff[r] != "" }
-
-// Remedy returns all that a user can do about the reason on a node.
-func (r Reason) Remedy(s Subject) string {
-	if !r.MayDeclareOff() {
-		return r.Row().Remedy
+// RemedyFor returns all that a user can do on a node. It spares the machines that the power fence spares.
+func (f Finding) RemedyFor(s Subject) string {
+	row := f.Reason.Row()
+	remedy := s.Reword(cmp.Or(f.Remedy, row.Remedy))
+	if row.Action == Reboot && s.FailedPeer != "" {
+		remedy = "first repair the control plane, where " + s.FailedPeer + "; until then node " + s.Node + " must keep running, or etcd may lose its quorum"
 	}
-	return Join("; ", s.Reword(r.Row().Remedy), leadsToOff[r]+" make sure that the machine is off, and "+s.DeclareOff())
+	if !row.EndsIfOff {
+		return remedy
+	}
+	switch {
+	case !s.Confirmable && !s.NodeDeleted:
+		return remedy
+	case s.Spared != "":
+		remedy = Join("; ", remedy, "do not switch off node "+s.Node+", because "+s.Spared)
+		return remedy + "; if its machine is off already, " + s.declareOff()
+	}
+	return Join("; or ", remedy, "make sure that the machine is off, and "+s.declareOff())
 }
 
-// DeclareOff words the step that frees the pods of a machine that is off. It is confirm-off, unless that would do harm
+// declareOff words the step that frees the pods of a machine that is off. It is confirm-off, unless that would do harm
 // or has no Node to taint.
-func (s Subject) DeclareOff() string {
+func (s Subject) declareOff() string {
 	switch {
 	case s.SharedDisk:
 		return "scale the workloads that share a disk there to zero before you confirm that, or two nodes may mount it"
 	case s.NodeDeleted:
 		return "delete the VolumeAttachments that name the node"
 	}
-	return "run " + ConfirmOff + " " + cmp.Or(s.Node, "NODE")
+	return "run " + ConfirmOff + " " + s.Node
+}
+
+// EventMessage is Message for a controller, which knows too little of the node to advise confirm-off.
+func (f Finding) EventMessage(s Subject) string {
+	if row := f.Reason.Row(); row.EndsIfOff && row.Effect == Refuses && !IsChosen(f.Reason) && !s.NodeDeleted {
+		f.Remedy = Join("; ", f.RemedyFor(s), "kubectl ha-sidecar status shows the quickest safe way out")
+	}
+	return f.Message(s)
 }

@@ -3,17 +3,19 @@ package move
 import (
 	"strings"
 	"testing"
+
+	v1 "k8s.io/api/core/v1"
 )
 
 func TestNoWayOutHasAConfirmationThatFailsOrHarms(t *testing.T) {
 	for _, row := range rows {
 		for _, s := range []Subject{{Confirmable: true, SharedDisk: true}, {NodeDeleted: true}} {
 			s.Node = "n1"
-			if remedy, command := (Finding{Reason: row.Reason}).WayOut(s); strings.Contains(remedy+command, "confirm-off") {
+			if remedy, command := (Finding{Reason: row.Reason}).WayOut(s, &v1.Pod{}); strings.Contains(remedy+command, "confirm-off") {
 				t.Errorf("%s for %+v: %s: %s", row.Reason, s, remedy, command)
 			}
 		}
-		if remedy, command := (Finding{Reason: row.Reason}).WayOut(Subject{Node: "n1"}); strings.Contains(command, "confirm-off") || strings.Contains(remedy, "off NODE") {
+		if remedy, command := (Finding{Reason: row.Reason}).WayOut(Subject{Node: "n1"}, &v1.Pod{}); strings.Contains(command, "confirm-off") || strings.Contains(remedy, "off NODE") {
 			t.Errorf("%s for a node that responds: %s: %s", row.Reason, remedy, command)
 		}
 	}
@@ -21,7 +23,7 @@ func TestNoWayOutHasAConfirmationThatFailsOrHarms(t *testing.T) {
 
 func TestConfirmationIsTheWayPastALimit(t *testing.T) {
 	for _, r := range []Reason{BreakerOpen, BreakerHalfOpen, WorkloadBackoff, CordonedNotOff} {
-		if _, command := (Finding{Reason: r}).WayOut(Subject{Node: "n1", Confirmable: true}); command != ConfirmOff+" n1" {
+		if _, command := (Finding{Reason: r}).WayOut(Subject{Node: "n1", Confirmable: true}, &v1.Pod{}); command != ConfirmOff+" n1" {
 			t.Errorf("%s has the command %q", r, command)
 		}
 	}
@@ -30,8 +32,20 @@ func TestConfirmationIsTheWayPastALimit(t *testing.T) {
 // Rows are printed where nothing is known of the node.
 func TestNoRowAdvisesAConfirmation(t *testing.T) {
 	for _, row := range rows {
-		if strings.Contains(row.Remedy+row.Reason.Forecast().Remedy+row.Reason.Explain(""), "confirm-off") {
-			t.Errorf("the row of %s names confirm-off: list the reason in leadsToOff", row.Reason)
+		if strings.Contains(row.Remedy+row.Reason.Forecast().Remedy+Finding{Reason: row.Reason}.EventMessage(Subject{}), "confirm-off") {
+			t.Errorf("the row of %s names confirm-off: set EndsIfOff instead", row.Reason)
+		}
+	}
+}
+
+func TestNoWayOutStopsAMachineThatTheControlPlaneNeeds(t *testing.T) {
+	for _, row := range rows {
+		for _, silent := range []bool{false, true} {
+			s := Subject{Node: "n1", Confirmable: silent, Spared: "etcd needs it", FailedPeer: "node n0 is not Ready"}
+			remedy, command := (Finding{Reason: row.Reason}).WayOut(s, &v1.Pod{})
+			if command != "" || strings.Contains(remedy, "reboot") || strings.Contains(remedy, "sure that the machine is off") {
+				t.Errorf("%s: %s: %s", row.Reason, remedy, command)
+			}
 		}
 	}
 }

@@ -132,7 +132,7 @@ func (c *Checker) Check(ctx context.Context) Result {
 // report adds a risk, and the problem of the same name.
 func (c *check) report(r risk) {
 	c.result.risks = append(c.result.risks, r)
-	c.result.Problems = append(c.result.Problems, status.Problem{Code: string(r.reason), Warning: !r.blocks, Message: r.message, Remedy: r.reason.Row().Remedy})
+	c.result.Problems = append(c.result.Problems, status.Problem{Code: string(r.reason), Warning: !r.blocks, Message: r.message, Remedy: r.reason.Forecast().Remedy})
 }
 
 func (c *check) warn(p status.Problem) {

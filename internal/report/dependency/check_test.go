@@ -89,7 +89,7 @@ func findings(t *testing.T, api *fakeapi.Server, networkFenced ...string) string
 	t.Cleanup(factory.Shutdown)
 	factory.WaitForCacheSync(t.Context().Done())
 	result := checker.Check(t.Context())
-	move.Qualify(pods, move.ByName, result.Caveats)
+	move.Qualify(pods, result.Caveats)
 	words := []string{string(pods[0].DeadNode.Result), string(pods[1].DeadNode.Result)}
 	for _, p := range result.Problems {
 		t.Log(p)

@@ -48,7 +48,7 @@ func TestNoDetachIsForecastFromADeadHypervisor(t *testing.T) {
 	for driver, want := range map[string]status.Result{"csi.vsphere.vmware.com": status.Blocked, "cinder.csi.openstack.org": status.Blocked, "csi.hpe.com": status.Moves} {
 		fenced := status.Outcome{Result: status.Moves, Way: status.Fence}
 		pods := []status.Pod{{Namespace: "kube-system", Name: "db-n1", DeadNode: fenced, PowerLoss: fenced}}
-		if move.Qualify(pods, move.ByName, New(withDatabase(t, driver)).Check(t.Context()).Caveats); pods[0].PowerLoss.Result != want || pods[0].DeadNode != fenced {
+		if move.Qualify(pods, New(withDatabase(t, driver)).Check(t.Context()).Caveats); pods[0].PowerLoss.Result != want || pods[0].DeadNode != fenced {
 			t.Errorf("%s: %+v", driver, pods[0])
 		}
 	}

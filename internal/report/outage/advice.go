@@ -1,28 +1,34 @@
 package outage
 
 import (
+	"cmp"
 	"slices"
+	"sync"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 // Subjects returns what the remedies depend on, by node. The function serves one answer, and reads each node once.
 func (t *Tracker) Subjects() func(node string) move.Subject {
 	subjects, troubles := map[string]move.Subject{}, t.cfg.Failover.Troubles()
+	plane := sync.OnceValue(t.findControlPlane)
 	return func(node string) move.Subject {
 		if _, known := subjects[node]; !known {
-			subjects[node] = t.subjectOf(node, troubles.ByNode[node])
+			subjects[node] = t.subjectOf(node, troubles.ByNode[node], plane())
 		}
 		return subjects[node]
 	}
 }
 
 // subjectOf also serves a node that has no record yet. Only the record knows what a node has reported of its mounts.
-func (t *Tracker) subjectOf(name string, record move.Trouble) move.Subject {
+func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane.Roles) move.Subject {
 	s := move.Subject{Node: name, Sidecar: !t.cfg.Drivers.IsCluster(), SharedDisk: record.Subject.SharedDisk || t.sharedDiskOn(name)}
 	node, err := t.nodes.Get(name)
 	if err != nil {
@@ -34,7 +40,18 @@ func (t *Tracker) subjectOf(name string, record move.Trouble) move.Subject {
 	_, fits := nodestate.ConfirmationTaint(state.BootID)
 	s.Confirmable = silent && fits && !nodestate.DeclaresOff(node)
 	_, s.NodePaused = kube.Paused(node)
+	s.NodeHeld = hold.IsTainted(node, t.cfg.Drivers.Name())
+	s.Spared, s.FailedPeer = cmp.Or(plane.WhyNeeded(name), record.Subject.Spared), plane.FailedPeer(name)
 	return s
+}
+
+func (t *Tracker) findControlPlane() controlplane.Roles {
+	nodes, _ := t.nodes.List(labels.Everything()) // listers do not fail
+	slices.SortFunc(nodes, func(a, b *v1.Node) int { return cmp.Compare(a.Name, b.Name) })
+	return controlplane.Find(nodes, t.controlPlanePods(""), func(node *v1.Node) bool {
+		state, _ := t.stateOf(node.Name)
+		return state.Phase() == nodestate.Up
+	})
 }
 
 // sharedDiskOn reports whether the taint out-of-service could spread the pods of one disk over two nodes.

@@ -2,14 +2,13 @@ package outage
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// An outage is blocked once it needs a person, and that fires the pager. Until then it has a next step, and no remedy.
+// An outage is blocked once it needs a person, and that fires the pager. The row of its reason says when that is.
 
 const (
 	// blockedAfter is how long after a failure its fence is late. That leaves time for a scrape within two minutes.
@@ -21,12 +20,6 @@ const (
 	// confirmedWithin is how long after a node's last heartbeat its failure is confirmed, with Kubernetes' defaults.
 	confirmedWithin = 55 * time.Second
 )
-
-// promptWaits take seconds if all is well. They share one deadline, which neither a new step nor a new leader resets.
-var promptWaits = []move.Reason{move.Unconfirmed, move.CachesNotSynced, move.InProgress, move.PowerOff, move.DetachPending, move.HoldOff, move.StormSuspected, move.StepHolding, move.StepFencing}
-
-// patientWaits may take long, because a user has chosen that, or the pod or an autoscaler is at work.
-var patientWaits = []move.Reason{move.AwaitingReconnect, move.Maintenance, move.PowerOffDelayed, move.Stalled, move.BeingStopped, move.OverridePending, move.AwaitingNode, move.StepStarting}
 
 // nextSteps say what follows a step if all goes well.
 var nextSteps = map[status.Step]string{
@@ -52,49 +45,59 @@ func (o *outage) describe(e explanation, subject move.Subject, now time.Time) st
 		w.Deadline = o.since.Add(endsWithin) // nothing is known to have failed, and a platform may be slow
 	}
 	o.wait = Complete(w, subject)
-	if !slices.Contains(promptWaits, e.why.Reason) {
+	pages := e.why.Reason.Row().Pages
+	if pages != move.WithLateFence {
 		o.excusedAt = now
 	}
-	if slices.Contains(patientWaits, e.why.Reason) || o.patientAt.IsZero() {
+	if pages == move.AtDeadline || pages == move.AfterLimit || o.patientAt.IsZero() {
 		o.patientAt = now
 	}
 	deadline := o.blockedAt(e)
-	if out.Blocked = !now.Before(deadline); out.Blocked {
-		out.Pages = true
-		out.Remedy, out.Command = e.why.WayOut(subject)
-	} else if o.expectsProgress(e) {
+	out.Blocked = !now.Before(deadline) || now.Sub(o.since) >= move.LongOutage
+	nothingFailed := o.kind == status.Stuck && e.ofWorkload
+	out.Pages = out.Blocked && !nothingFailed
+	if e.cause.Reason != "" {
+		e.why, e.lastError, e.uncertain = e.cause, e.causeError, true
+		out.Reason, out.Message, out.LastError = string(e.why.Reason), e.why.Explanation(), e.lastError
+		o.wait.Remedy = e.why.RemedyFor(subject)
+	}
+	if out.Blocked || pages == move.AfterLimit || e.why.Reason.Row().Action == move.DeletePod {
+		out.Remedy, out.Command = e.why.WayOut(subject, o.pod)
+	}
+	if !out.Blocked && o.expectsProgress(e) {
 		out.Next, out.NextBy = o.nextStep(e, deadline, now)
 	}
 	return out
 }
 
-// blockedAt is when the outage is blocked if nothing changes. A refusal may have time to end by itself.
+// blockedAt is when the outage is blocked if nothing changes.
 func (o *outage) blockedAt(e explanation) time.Time {
-	reason := e.why.Reason
-	switch {
-	case reason == move.NoAnswer:
-		return o.since.Add(blockedAfter)
-	case e.why.Effect() == move.Refuses:
-		return e.why.Until
-	case e.why.Effect() != move.Delays, reason == move.BreakerOpen:
-		return time.Time{}
-	}
 	at := o.wait.Deadline
 	if e.lastError != "" {
 		at = move.Earlier(at, o.wait.Since.Add(excusedFor))
 	}
-	if slices.Contains(promptWaits, reason) {
+	switch row := e.why.Reason.Row(); row.Pages {
+	case move.Never:
+		return o.since.Add(move.LongOutage)
+	case move.AtOnce:
+		return e.why.Until
+	case move.AtDeadline:
+		return at
+	case move.AfterLimit:
+		if hasNoEnd := row.Deadline.Then != "" && e.why.Until.IsZero(); hasNoEnd || o.relapsed {
+			return o.since.Add(blockedAfter)
+		}
+		return at
+	case move.WithLateFence:
 		at = move.Earlier(at, latest(o.since.Add(blockedAfter), o.excusedAt.Add(excusedFor), e.fencedAt.Add(move.StepFencing.Deadline().After)))
+	case move.WithLateMove:
 	}
-	if !slices.Contains(patientWaits, reason) {
-		at = move.Earlier(at, latest(o.since.Add(endsWithin), o.patientAt.Add(blockedAfter)))
-	}
-	return at
+	return move.Earlier(at, latest(o.since.Add(endsWithin), o.patientAt.Add(blockedAfter)))
 }
 
 // expectsProgress is false where nothing is known to end the outage, although it is too young to be blocked.
 func (o *outage) expectsProgress(e explanation) bool {
-	unexplained := o.kind == status.Stuck || e.lastError != "" || e.retries || o.relapsed || e.why.Reason == move.Unscheduled
+	unexplained := o.kind == status.Stuck || e.lastError != "" || e.uncertain || o.relapsed || e.why.Reason == move.Unscheduled
 	return !unexplained && e.why.Effect() == move.Delays
 }
 
@@ -130,16 +133,14 @@ func nextWait(o *outage, out status.Outage, until, now time.Time) status.Wait {
 	return w
 }
 
-// Complete fills a wait's missing deadline and remedy from the table of reasons. It always words a remedy that
-// depends on the node, of which the waiting controller knows too little.
+// Complete fills a wait's missing deadline and remedy from the table of reasons. It words the remedy for the
+// node, of which the waiting controller knows too little.
 func Complete(w status.Wait, subject move.Subject) status.Wait {
 	reason := move.Reason(w.Reason)
 	if w.Deadline.IsZero() && !w.Since.IsZero() {
 		w.Deadline = w.Since.Add(reason.Deadline().After)
 	}
-	if w.Remedy == "" || reason.MayDeclareOff() {
-		w.Remedy = reason.Remedy(subject)
-	}
+	w.Remedy = move.Finding{Reason: reason, Remedy: w.Remedy}.RemedyFor(subject)
 	return w
 }
 

@@ -7,12 +7,18 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/detachfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
+
+// detachesWithin is how long a detach may take before the attacher is named as the cause.
+const detachesWithin = 15 * time.Second
 
 // stepWaits names the wait of a step for which its controller gives no reason.
 var stepWaits = map[status.Step]move.Reason{
@@ -28,8 +34,13 @@ type explanation struct {
 	lastError string
 	// since is when the wait began, if the objects show that. fencedAt is when a storage fence began.
 	since, fencedAt time.Time
-	// retries is true after an error that a slow platform has too.
-	retries bool
+	// uncertain is true if the wait may or may not end by itself, as after an error that a slow platform has too.
+	uncertain bool
+	// ofWorkload is true if a mistake in the pod's own spec can cause the wait.
+	ofWorkload bool
+	// cause is what lies behind why, if that is known. It is shown in its place, and does not change the deadline.
+	cause      move.Finding
+	causeError string
 	// final is true if a move has nothing to add.
 	final bool
 }
@@ -81,7 +92,7 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 	case m.Why.Reason == move.NoUser && o.kind == status.LostPath: // Kubernetes detaches the volume of an evicted pod
 	case m.Why.Reason == move.NoUser && m.Why.Until.IsZero(): // the machine's fence begins once a successor waits
 	case m.Step == status.Observed:
-		e.step, e.why.Reason = m.Step, move.OnlyObserving
+		e.step, e.why = m.Step, move.Finding{Reason: move.OnlyObserving, Detail: e.why.Detail}
 	case m.Step == status.Refused && a.switchesOff:
 		e = explanation{step: status.Waiting}.because(move.PowerOff, "")
 	case m.Why.Reason != "":
@@ -98,11 +109,37 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 		if e.why.Reason == move.PowerOff && w.Reason == string(move.PowerOffDelayed) {
 			e.why = move.Finding{Reason: move.PowerOffDelayed, Detail: w.Message, Until: w.Deadline}
 		}
-		if e.why.Reason.AwaitsFence() {
+		if e.why.Reason.Row().EndsIfOff || e.why.Reason == move.DetachPending {
 			e.lastError = cmp.Or(e.lastError, w.LastError)
 		}
 	}
+	if e.step != status.Starting && e.why.Effect() != move.Refuses {
+		e.cause, e.causeError = t.findLateDetach(o)
+	}
+	if e.why.Reason == move.PowerOff { // some platforms detach only from a machine that is off
+		e.causeError = cmp.Or(e.causeError, e.lastError)
+	}
 	return e
+}
+
+// findLateDetach names an attacher that fails or is slow. Whatever else the move waits for, no successor starts without it.
+func (t *Tracker) findLateDetach(o *outage) (cause move.Finding, lastError string) {
+	for _, pv := range t.reader.VolumesOf(o.pod) {
+		w, pending := detachfence.WaitOf(cmp.Or(t.attachmentOf(pv.Name, o.node), &storagev1.VolumeAttachment{}))
+		if late := w.LastError != "" || t.cfg.Clock.Since(w.Since) >= detachesWithin; !pending || !late {
+			continue
+		}
+		if w.LastError == "" && slices.ContainsFunc(t.allPodsOn(o.node), isAttacherThatStays) && o.kind == status.DeadNode {
+			return move.Finding{Reason: move.AttacherOnOneNode, Detail: w.Message + ", and seems to run on the failed node"}, ""
+		}
+		return move.Finding{Reason: move.Reason(w.Reason), Detail: w.Message}, w.LastError
+	}
+	return move.Finding{}, ""
+}
+
+// isAttacherThatStays reports whether a pod has an attacher, and gets no successor until its machine is known to be off.
+func isAttacherThatStays(pod *v1.Pod) bool {
+	return move.IsOwnedBy(pod, "StatefulSet") && kube.HasAttacher(pod)
 }
 
 func (t *Tracker) explainByObjects(o *outage) explanation {
@@ -110,6 +147,10 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 	switch {
 	case o.gone:
 		return explanation{step: status.Starting, why: t.explainNoSuccessor(o.pod)}
+	case o.pod.Spec.NodeName == o.node && !o.stayed && !slices.ContainsFunc(t.reader.VolumesOf(o.pod), t.isOurs):
+		return explanation{step: status.Refused, why: move.Finding{
+			Reason: move.NotWatched, Until: o.since.Add(blockedAfter), Detail: move.Join(", and ", o.detail, "the pod has no CSI volume, so ha-sidecar does not move it"),
+		}}
 	case !isActive(o.pod):
 		return t.explainStop(o)
 	case o.kind == status.Stuck:
@@ -121,7 +162,7 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 	case o.stayed:
 		return starting.because(move.StepStarting, "the failure on node "+o.node+" has ended, but the pod is not Ready again yet")
 	case !o.isSuccessor:
-		return explanation{step: status.Detecting}.because(t.undetected, o.detail)
+		return explanation{step: status.Detecting, why: move.Finding{Reason: t.undetected, Detail: o.detail, Until: o.since.Add(blockedAfter)}}
 	case o.pod.Spec.NodeName == "":
 		return t.explainUnscheduled(o)
 	}

@@ -34,13 +34,18 @@ func (t *Tracker) find() map[string]outage {
 	for _, o := range slices.Concat(hit, t.remembered(last), t.ofOpenRecords(), waiting, t.waitingForMoves(), t.stuck()) {
 		o, down := t.follow(o)
 		name := move.PodName(o.pod)
-		if _, known := found[name]; known || !down || !t.covers(o.pod) {
+		if _, known := found[name]; known || !down || !t.isListed(o) {
 			continue
 		}
 		before := last[name]
 		o.since, o.wait, o.excusedAt, o.patientAt = move.Earlier(o.since, before.since), before.wait, before.excusedAt, before.patientAt
+		if before.before == status.PodReady { // a successor that is hit before it is Ready does not lower the bar
+			o.before = status.PodReady
+		}
 		o.confirmed = cmp.Or(before.confirmed, o.confirmed, confirmed[o.node])
-		hitAgain := (before.stayed || before.isSuccessor) && o.isActive() && !o.stayed && !o.isSuccessor && o.kind != status.Stuck
+		replaced := before.pod != nil && before.pod.UID != o.pod.UID
+		recovering := before.stayed || before.isSuccessor || replaced
+		hitAgain := recovering && o.isActive() && !o.stayed && !o.isSuccessor && o.kind != status.Stuck
 		o.relapsed = before.relapsed || hitAgain
 		stillThere := !o.gone && !before.wantedAt.IsZero()
 		if stillThere || o.isActive() {
@@ -79,7 +84,7 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 		f.since = move.Earlier(f.since, t.cfg.Clock.Now())
 		for _, pod := range t.podsOn(name) {
 			if silent || !move.IsReady(pod) {
-				hit = append(hit, outage{failure: f, pod: pod})
+				hit = append(hit, f.hit(pod))
 			}
 		}
 		waiting = append(waiting, t.waitingForVolumes(f)...)
@@ -91,11 +96,11 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 func (t *Tracker) notReadySinceReturn() (waiting []outage) {
 	for _, pod := range t.unreadyPods(troubled) {
 		since := move.ReadyChangedAt(pod)
-		if t.cfg.Clock.Since(since) >= returnedWithin {
+		if t.cfg.Clock.Since(since) >= returnedWithin || wasNeverReady(pod) {
 			continue
 		}
 		if state, _ := t.stateOf(pod.Spec.NodeName); state.Phase() == nodestate.Up && since.Before(state.Since) {
-			waiting = append(waiting, outage{failure: failure{node: pod.Spec.NodeName, kind: status.DeadNode, since: since}, pod: pod, stayed: true})
+			waiting = append(waiting, outage{failure: failure{node: pod.Spec.NodeName, kind: status.DeadNode, since: since, before: status.PodReady}, pod: pod, stayed: true})
 		}
 	}
 	return waiting
@@ -161,7 +166,7 @@ func (t *Tracker) onFailedVolumes() (hit []outage) {
 				if unready := move.ReadyChangedAt(pod); !move.IsReady(pod) && unready.After(v.Since.Add(-noticedWithin)) {
 					f.since = move.Earlier(f.since, unready) // the pod notices a lost path before it is reported
 				}
-				hit = append(hit, outage{failure: f, pod: pod})
+				hit = append(hit, f.hit(pod))
 			}
 		}
 	}
@@ -182,7 +187,7 @@ func (t *Tracker) cannotMount(pod *v1.Pod, v volume.Verdict) bool {
 	return !v.SuspectUntil.IsZero() && t.cfg.Clock.Since(pod.CreationTimestamp.Time) > mountsWithin
 }
 
-// remembered returns the earlier outages that outlast their failure, because no pod is Ready yet.
+// remembered returns the earlier outages that outlast their failure, until a pod has recovered.
 func (t *Tracker) remembered(last map[string]outage) (open []outage) {
 	for _, name := range slices.Sorted(maps.Keys(last)) {
 		o := last[name]
@@ -194,54 +199,34 @@ func (t *Tracker) remembered(last map[string]outage) (open []outage) {
 			o.pod = pod
 		}
 		o.stayed = o.isActive() && !o.isSuccessor
-		// A pod that was not Ready before the failure has a fault of its own.
-		unreadyBefore := move.ReadyChangedAt(o.pod).Before(o.since.Add(-noticedWithin))
-		if !o.stayed || !unreadyBefore {
-			open = append(open, o)
-		}
+		open = append(open, o)
 	}
 	return open
 }
 
-// follow passes an outage on to the pod's successor, and reports whether it lasts.
-func (t *Tracker) follow(o outage) (_ outage, down bool) {
-	if o.isActive() {
-		recovers := o.isSuccessor || o.stayed
-		return o, !recovers || !move.IsReady(o.pod)
+// isListed reports whether an outage is this installation's. ha-sidecar cluster also lists the pods that a dead node keeps
+// down with an in-tree volume, such as nfs. It does not move them, but confirm-off does.
+func (t *Tracker) isListed(o outage) bool {
+	owner := t.owningPod(o.pod)
+	if t.reader.Covers(o.pod, owner, t.isOurs) {
+		return true
 	}
-	successors := t.successorsOf(o)
-	if len(successors) == 0 {
-		return o, t.needsSuccessor(o)
+	isCSIOrLocal := func(pv *v1.PersistentVolume) bool {
+		return kube.CSISource(pv) != nil || pv.Spec.Local != nil || pv.Spec.HostPath != nil
 	}
-	for _, pod := range successors {
-		if !move.IsReady(pod) {
-			return outage{failure: o.failure, pod: pod, isSuccessor: true}, !t.hasRecovered(pod, o.since)
-		}
-	}
-	// The Ready pods may be the other replicas on a shared claim.
-	return o, move.IsOwnedBy(o.pod, "ReplicaSet") && t.lacksReplicas(o.pod)
-}
-
-func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
-	if pod, err := t.pods.Pods(o.pod.Namespace).Get(o.pod.Name); err == nil && isActive(pod) {
-		return []*v1.Pod{pod}
-	}
-	if move.IsOwnedBy(o.pod, "StatefulSet") {
-		return nil
-	}
-	for _, pv := range t.reader.VolumesOf(o.pod) {
-		pods = append(pods, t.usersOf(pv)...)
-	}
-	// An older pod that shares the claim replaces nothing.
-	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return pod.CreationTimestamp.Before(&o.pod.CreationTimestamp) })
-}
-
-// covers reports whether a pod has a volume of this installation, and is meant to move.
-func (t *Tracker) covers(pod *v1.Pod) bool {
-	if move.IsOwnedBy(pod, "DaemonSet") || kube.IsMirror(pod) || !slices.ContainsFunc(t.reader.VolumesOf(pod), t.isOurs) {
+	if !t.cfg.Drivers.IsCluster() || o.kind != status.DeadNode || slices.ContainsFunc(t.reader.VolumesOf(o.pod), isCSIOrLocal) {
 		return false
 	}
-	return !move.IsChosen(t.reader.CheckScope(pod, nil).Reason)
+	return t.reader.Covers(o.pod, owner, func(*v1.PersistentVolume) bool { return true })
+}
+
+// owningPod returns the pod whose opt-out a pod inherits, or nil.
+func (t *Tracker) owningPod(pod *v1.Pod) *v1.Pod {
+	if !move.IsOwnedBy(pod, "Pod") {
+		return nil
+	}
+	owner, _ := t.pods.Pods(pod.Namespace).Get(ownerOf(pod).Name) // nil if it is missing
+	return owner
 }
 
 func (t *Tracker) isOurs(pv *v1.PersistentVolume) bool {

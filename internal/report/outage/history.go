@@ -94,7 +94,7 @@ func (t *Tracker) successorsIn(m status.PastMove, pv *v1.PersistentVolume, known
 // ofOpenRecords returns the outages that a new leader can know only from the records of moves.
 func (t *Tracker) ofOpenRecords() (open []outage) {
 	for pv, m := range t.openRecords() {
-		f := failure{node: m.From, kind: m.Failure, since: cmp.Or(m.Failed, m.Began)}
+		f := failure{node: m.From, kind: m.Failure, since: cmp.Or(m.Failed, m.Began), before: m.Before}
 		for _, pod := range t.successorsIn(m, pv, nil) {
 			open = append(open, outage{failure: f, pod: pod, isSuccessor: true})
 		}
@@ -149,7 +149,7 @@ func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m
 	isNew := m.Failed.IsZero()
 	if isNew {
 		f := t.failureOf(pv, m, known)
-		m.Failed, m.Confirmed = f.since.UTC(), f.confirmed.UTC()
+		m.Failed, m.Confirmed, m.Before = f.since.UTC(), f.confirmed.UTC(), f.before
 		for _, name := range m.Pods {
 			if o, down := known[name]; down && !o.wantedAt.IsZero() {
 				m.OwnerKind = ownerOf(o.pod).Kind
@@ -172,8 +172,12 @@ func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m
 	took := m.Recovered.Sub(m.Failed)
 	t.durations.WithLabelValues(string(m.Failure)).Observe(took.Seconds())
 	for _, pod := range successors {
-		t.cfg.Recorder.Eventf(pod, v1.EventTypeNormal, EventRecovered, "Pod %s is Ready on node %s, %v after the failure on node %s",
-			move.PodName(pod), pod.Spec.NodeName, took.Round(time.Second), m.From)
+		state := "is Ready"
+		if !move.IsReady(pod) {
+			state = "is not Ready, but has replaced its predecessor"
+		}
+		t.cfg.Recorder.Eventf(pod, v1.EventTypeNormal, EventRecovered, "Pod %s %s on node %s, %v after the failure on node %s",
+			move.PodName(pod), state, pod.Spec.NodeName, took.Round(time.Second), m.From)
 	}
 	return nil
 }
@@ -181,6 +185,7 @@ func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m
 // failureOf returns the earliest known sign of a move's failure, and its confirmation.
 func (t *Tracker) failureOf(pv *v1.PersistentVolume, m status.PastMove, known map[string]outage) failure {
 	failed, confirmed := m.Began, m.Began
+	var before status.PodState
 	if m.Failure == status.DeadNode {
 		_, heartbeat := t.stateOf(m.From)
 		failed = move.Earlier(failed, heartbeat)
@@ -191,18 +196,21 @@ func (t *Tracker) failureOf(pv *v1.PersistentVolume, m status.PastMove, known ma
 		}
 		if slices.Contains(m.Pods, name) || t.uses(o.pod, pv.Name) {
 			failed, confirmed = move.Earlier(failed, o.since), move.Earlier(confirmed, o.confirmed)
+			if before == "" || before == status.PodReady { // the record ends with the pod that was least well
+				before = o.before
+			}
 		}
 	}
-	return failure{since: cmp.Or(failed, t.cfg.Clock.Now()), confirmed: confirmed}
+	return failure{since: cmp.Or(failed, t.cfg.Clock.Now()), confirmed: confirmed, before: before}
 }
 
-// recoveredAt returns when the last successor became Ready, or zero. A kubelet's clock cannot put that before the move's end.
+// recoveredAt returns when the last successor had recovered, or zero. A kubelet's clock cannot put that before the move's end.
 func recoveredAt(m status.PastMove, successors []*v1.Pod) (at time.Time) {
 	for _, pod := range successors {
-		if !move.IsReady(pod) {
+		if !isAsWell(pod, m.Before) {
 			return time.Time{}
 		}
-		at = latest(at, m.Ended, move.ReadyChangedAt(pod))
+		at = latest(at, m.Ended, move.ReadyChangedAt(pod), conditionOf(pod, v1.PodReadyToStartContainers).LastTransitionTime.Time)
 	}
 	return at.UTC()
 }

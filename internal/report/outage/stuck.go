@@ -7,7 +7,6 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
@@ -75,7 +74,7 @@ func (t *Tracker) explainStart(pod *v1.Pod) explanation {
 		return e.because(move.StepStarting, "the successor on node "+node+" is not Ready yet")
 	}
 	for _, pv := range t.reader.VolumesOf(pod) {
-		if !t.needsAttachment(pv) {
+		if source := kube.CSISource(pv); source == nil || !kube.AttachRequired(t.reader.Driver(source.Driver)) {
 			continue
 		}
 		va := t.attachmentOf(pv.Name, node)
@@ -84,24 +83,18 @@ func (t *Tracker) explainStart(pod *v1.Pod) explanation {
 		}
 		detail := fmt.Sprintf("the pod waits for PersistentVolume %s to be attached to node %s", pv.Name, node)
 		if va != nil && va.Status.AttachError != nil {
-			e.retries = true
+			e.uncertain = true
 			detail += ": " + text.Truncate(va.Status.AttachError.Message, maxQuote)
 		}
+		// A rolling update of a ReadWriteOnce claim waits for a pod that works.
+		e.ofWorkload = va == nil && slices.ContainsFunc(t.usersOf(pv), move.Runs)
 		return e.because(move.AwaitingAttach, detail)
 	}
 	if len(pod.Status.ContainerStatuses) == 0 {
 		return e.because(move.AwaitingKubelet, "the kubelet of node "+node+" has not begun to start the pod")
 	}
+	e.ofWorkload = !move.HasStarted(pod) // as with a missing Secret
 	return e.because(move.CannotStart, "the pod waits for a mount, its sandbox or its image on node "+node)
-}
-
-func (t *Tracker) needsAttachment(pv *v1.PersistentVolume) bool {
-	source := kube.CSISource(pv)
-	if source == nil {
-		return false
-	}
-	driver := t.reader.Driver(source.Driver)
-	return driver == nil || ptr.Deref(driver.Spec.AttachRequired, true)
 }
 
 // explainStop says why a pod that has ended, or should have, has no successor.
@@ -116,6 +109,7 @@ func (t *Tracker) explainStop(o *outage) explanation {
 		e.since = o.since
 		return e.because(move.AwaitingKubelet, "the pod's grace period is over, and the kubelet of node "+o.node+" has not stopped it")
 	case pod.DeletionTimestamp == nil:
+		e.uncertain = true
 		return e.because(move.NoSuccessor, "the pod has ended, and "+describeOwner(pod)+" has created no successor")
 	}
 	return e.because(move.StepDeleting, "the old pod is still there, and has no successor")

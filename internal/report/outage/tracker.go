@@ -5,10 +5,11 @@
 //	troubled.go keeps the few nodes and pods that may be in an outage, so that nothing else is visited
 //	find.go     finds the pods that a failure has hit, and their successors
 //	stuck.go    finds the pods that cannot start or stop, without any known failure
+//	recovery.go has the rule for when an outage ends
 //	owners.go   decides whether a pod that has ended needs a successor
 //	explain.go  adds the step, and what it waits for
 //	blocked.go  decides whether that needs a person, and adds the next step or the way out
-//	advice.go   finds the nodes where confirm-off would fail or do harm
+//	advice.go   finds the nodes where confirm-off or a reboot would fail or do harm
 //	history.go  completes the record of a move when the successor is Ready, with the times of attaches.go
 //
 // leaderless.go runs all this once, for a command that finds no leader.
@@ -41,6 +42,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -81,7 +83,7 @@ type Config struct {
 	Clock        clock.PassiveClock
 }
 
-// Tracker follows each outage from the failure to the successor's Ready.
+// Tracker follows each outage from the failure until a pod is as well as the one that it hit.
 type Tracker struct {
 	cfg     Config
 	pods    corelisters.PodLister
@@ -99,10 +101,11 @@ type Tracker struct {
 	// undetected is the wait of a pod on a failed node whose move is not known.
 	undetected move.Reason
 
-	podsOn, podsOfClaim kube.Index[v1.Pod]
-	attachmentsOn       kube.Index[storagev1.VolumeAttachment]
-	recorded            kube.Index[v1.PersistentVolume]
-	durations           *metrics.HistogramVec
+	allPodsOn, controlPlanePods kube.Index[v1.Pod]
+	podsOn, podsOfClaim         kube.Index[v1.Pod]
+	attachmentsOn               kube.Index[storagev1.VolumeAttachment]
+	recorded                    kube.Index[v1.PersistentVolume]
+	durations                   *metrics.HistogramVec
 	// last has the outages of the last check, by pod. Only Run replaces it, so that asking changes nothing.
 	last atomic.Pointer[map[string]outage]
 }
@@ -122,7 +125,7 @@ type outage struct {
 	wait     status.Wait
 	// excusedAt is when the move last had a reason to take long.
 	excusedAt time.Time
-	// patientAt is when it last had one of the patientWaits, or else when this leader found it.
+	// patientAt is when it last had a wait that may take long, or else when this leader found it.
 	patientAt time.Time
 }
 
@@ -136,6 +139,8 @@ type failure struct {
 	detail string
 	// confirmed is zero until health has confirmed the failure.
 	confirmed time.Time
+	// before is how well the pod was before the failure.
+	before status.PodState
 }
 
 const byNode = "ha-sidecar/outage/node"
@@ -151,7 +156,7 @@ func New(cfg Config) (*Tracker, error) {
 		attaches:    attaches{at: map[string]time.Time{}}, undetected: move.Unconfirmed,
 	}
 	t.last.Store(&map[string]outage{})
-	var errs [12]error
+	var errs [14]error
 	t.podsOn, errs[0] = kube.NewIndex(pods, byNode, indexStatefulPod)
 	t.podsOfClaim, errs[1] = kube.PodsByClaim(pods)
 	t.attachmentsOn, errs[2] = kube.NewIndex(attachments, byNode, func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })
@@ -164,6 +169,8 @@ func New(cfg Config) (*Tracker, error) {
 	errs[9] = t.watchForMissingNodes()
 	t.reader.Objects, errs[10] = move.CachedObjects(cfg.Informers, cfg.StatefulSets.GetStore())
 	_, errs[11] = attachments.AddEventHandler(kube.OnChange(t.noteAttach))
+	t.allPodsOn, errs[12] = kube.PodsByNode(pods)
+	t.controlPlanePods, errs[13] = kube.NewIndex(pods, "ha-sidecar/outage/control-plane", controlplane.IndexPod)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("creating the tracker of outages: %w", err)
 	}

@@ -50,7 +50,7 @@ func TestMissingRightBlocksTheWaysThatNeedIt(t *testing.T) {
 	} {
 		denials := Check(t.Context(), client, "csi", []Need{{Rights: []Right{{Resource: c.resource, Verbs: "create"}}, ForMoves: c.forMoves}})
 		pods := []status.Pod{{LostPath: status.Outcome{Result: status.Moves, Way: status.Eviction}, DeadNode: status.Outcome{Result: status.Moves, Way: status.PowerFence}}}
-		move.Qualify(pods, move.ByName, denials[0].Caveats)
+		move.Qualify(pods, denials[0].Caveats)
 		if p := pods[0]; p.LostPath.Protected() != c.lostPath || p.DeadNode.Protected() != c.deadNode {
 			t.Errorf("%+v: %+v", c, p)
 		}

@@ -50,7 +50,7 @@ func (s *Surveyor) lowerOrdinalDown(p *status.Pod) string {
 
 func (s *Surveyor) subjects() func(node string) move.Subject {
 	if s.cfg.Subjects == nil {
-		return move.ByName
+		return func(node string) move.Subject { return move.Subject{Node: node} }
 	}
 	return s.cfg.Subjects()
 }

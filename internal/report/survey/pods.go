@@ -41,7 +41,7 @@ func (s *Surveyor) forecast(ctx context.Context, nodes []string) ([]status.Pod, 
 			o.Observed = s.cfg.Observes && o.Protected()
 		}
 	}
-	move.Qualify(pods, s.subjects(), checks...)
+	move.Qualify(pods, checks...)
 	return pods, nil
 }
 

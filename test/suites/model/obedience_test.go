@@ -34,6 +34,7 @@ type reading struct {
 var premises = map[string]func(*machine) bool{
 	"if the node does not respond":                               func(m *machine) bool { return !m.responds() },
 	"to move this pod off a node that responds":                  (*machine).responds,
+	"if its machine is off already":                              func(m *machine) bool { return !m.on },
 	"once its machine is off":                                    func(m *machine) bool { return !m.on },
 	"once you have seen that the machine is off":                 func(m *machine) bool { return !m.on },
 	"if the machine is gone for good":                            func(*machine) bool { return false },

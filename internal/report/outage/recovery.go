@@ -1,0 +1,83 @@
+package outage
+
+import (
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// An outage ends when the pod or its successor is as well as the pod was before the failure, or when no successor is wanted.
+
+// firstReportWithin is how soon after its scheduling the kubelet reports a new pod as not Ready.
+const firstReportWithin = 5 * time.Second
+
+// hit returns the outage of a pod that the failure has hit.
+func (f failure) hit(pod *v1.Pod) outage {
+	longBefore := func(at time.Time) bool { return !at.IsZero() && at.Before(f.since.Add(-noticedWithin)) }
+	switch {
+	case move.IsReady(pod):
+		f.before = status.PodReady
+	case f.kind == status.DeadNode && longBefore(waitingSince(pod)):
+		f.before = status.PodScheduled
+	case longBefore(move.ReadyChangedAt(pod)), wasNeverReady(pod):
+		f.before = status.PodStarted
+	default:
+		f.before = status.PodReady
+	}
+	return outage{failure: f, pod: pod}
+}
+
+// wasNeverReady is for a pod that is not Ready now.
+func wasNeverReady(pod *v1.Pod) bool {
+	scheduledAt := latest(pod.CreationTimestamp.Time, conditionOf(pod, v1.PodScheduled).LastTransitionTime.Time)
+	return !move.PassesProbes(pod) && move.ReadyChangedAt(pod).Sub(scheduledAt) < firstReportWithin
+}
+
+// isAsWell reports whether a pod has reached a state. Of a predecessor that no leader has seen, only the start is assumed.
+func isAsWell(pod *v1.Pod, before status.PodState) bool {
+	switch before {
+	case status.PodReady:
+		return move.IsReady(pod)
+	case status.PodScheduled:
+		return pod.Spec.NodeName != ""
+	default:
+		return move.IsReady(pod) || !move.WaitsForMounts(pod)
+	}
+}
+
+// follow passes an outage on to the pod's successor, and reports whether it lasts.
+func (t *Tracker) follow(o outage) (_ outage, down bool) {
+	if o.isActive() {
+		recovers := o.isSuccessor || o.stayed
+		return o, !recovers || !isAsWell(o.pod, o.before)
+	}
+	successors := t.successorsOf(o)
+	if len(successors) == 0 {
+		return o, t.needsSuccessor(o)
+	}
+	for _, pod := range successors {
+		if !isAsWell(pod, o.before) {
+			return outage{failure: o.failure, pod: pod, isSuccessor: true}, !t.hasRecovered(pod, o.since)
+		}
+	}
+	// The Ready pods may be the other replicas on a shared claim.
+	return o, move.IsOwnedBy(o.pod, "ReplicaSet") && t.lacksReplicas(o.pod)
+}
+
+func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
+	if pod, err := t.pods.Pods(o.pod.Namespace).Get(o.pod.Name); err == nil && isActive(pod) {
+		return []*v1.Pod{pod}
+	}
+	if move.IsOwnedBy(o.pod, "StatefulSet") {
+		return nil
+	}
+	for _, pv := range t.reader.VolumesOf(o.pod) {
+		pods = append(pods, t.usersOf(pv)...)
+	}
+	// An older pod that shares the claim replaces nothing.
+	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return pod.CreationTimestamp.Before(&o.pod.CreationTimestamp) })
+}
