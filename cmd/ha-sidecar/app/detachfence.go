@@ -13,10 +13,10 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/detachfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
-	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -39,10 +39,12 @@ func buildDetachFence(d deps, c *controllers) (fence, error) {
 	if err != nil {
 		return fence{}, err
 	}
-	thaw, err := dependency.NewThaw(dependency.Config{
-		Informers: d.shared, Drivers: d.drivers, HasStorageRights: d.others.HasStorageRights, Clock: clock.RealClock{},
-		Trust: nodestate.Trust{Shutdown: d.opts.Failover.Policy.TrustShutdown},
-	}, d.others.Informer(), nodestate.NewLeaseCache(d.leases.GetIndexer()), c.monitor.Overdue)
+	elections := d.others.Informer()
+	thaw, err := detachfence.NewThaw(detachfence.ThawConfig{
+		Informers: d.shared, Elections: elections, Heartbeats: nodestate.NewLeaseCache(d.leases.GetIndexer()), Overdue: c.monitor.Overdue,
+		Finder: attachers.Finder{Elections: elections.GetStore(), HasStorageRights: d.others.HasStorageRights, Drivers: d.drivers, Clock: clock.RealClock{}},
+		Trust:  nodestate.Trust{Shutdown: d.opts.Failover.Policy.TrustShutdown},
+	})
 	if err != nil {
 		return fence{}, err
 	}

@@ -4,6 +4,7 @@
 //	proof.go       says which attachments can be fenced, and what proves a detach
 //	closenode.go   waits until no other volume can arrive on the node
 //	fence.go       deletes an attachment, and waits for the proof
+//	thaw.go        finds a frozen attacher that could undo a detach; terms.go remembers where the attachers have led
 //	keepoff.go     says which nodes get no new attachments of a driver
 //	controller.go  stores those for the admission policy
 //	policy.go      checks that the policy is in force

@@ -9,7 +9,6 @@
 //	operators.go the operators that alone recreate their pods
 //	needs.go     which of these pods a stalled move waits for
 //	networkfence.go csi-addons, and the daemons of Ceph
-//	thaw.go      whether a frozen attacher could undo a detach; terms.go remembers where the attachers have led
 //	drivers.go   what the catalog knows of the drivers
 //	platform.go  the settings that the nodes' platform calls for
 package dependency
@@ -28,6 +27,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -63,6 +63,7 @@ type Config struct {
 // Checker makes checks, also several at a time.
 type Checker struct {
 	cfg        Config
+	finder     attachers.Finder
 	pods       corelisters.PodLister
 	nodes      corelisters.NodeLister
 	namespaces corelisters.NamespaceLister
@@ -77,6 +78,7 @@ func New(cfg Config) *Checker {
 	return &Checker{
 		cfg: cfg, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(),
 		claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
+		finder:     attachers.Finder{Elections: cfg.Elections, HasStorageRights: cfg.HasStorageRights, Drivers: cfg.Drivers, Clock: cfg.Clock},
 		csiDrivers: cfg.Informers.Storage().V1().CSIDrivers().Lister(),
 	}
 }

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
@@ -21,7 +22,7 @@ func (c *Checker) Needs(ctx context.Context, down []*v1.Pod) func(*v1.Pod) bool 
 			return s.Namespace == pod.Namespace && labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(pod.Labels))
 		}
 		operates := func(owned *v1.Pod) bool { return move.MayOperate(pod, move.OperatorGroup(owned)) }
-		ofDriver := isAddon(pod) || slices.ContainsFunc(pod.Spec.Containers, isAttacher)
+		ofDriver := isAddon(pod) || kube.HasAttacher(pod)
 		return isDNS(pod) || ofDriver || slices.ContainsFunc(services, serves) || slices.ContainsFunc(down, operates)
 	}
 }

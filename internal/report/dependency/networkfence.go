@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -33,9 +35,9 @@ func (c *check) checkNetworkFence() {
 		return // ha-sidecar calls the driver itself
 	}
 	labelled := filter(c.allPods, isAddon)
-	c.checkAddon("the controller of kubernetes-csi-addons", c.leaseNamed(addonsLease), labelled, drivers)
+	c.checkAddon("the controller of kubernetes-csi-addons", c.finder.LeaseNamed(addonsLease), labelled, drivers)
 	for _, driver := range drivers {
-		c.checkAddon("the csi-addons sidecar of driver "+driver, c.leaseNamed(leader.SanitizeName(driver)+"-csi-addons"), nil, []string{driver})
+		c.checkAddon("the csi-addons sidecar of driver "+driver, c.finder.LeaseNamed(leader.SanitizeName(driver)+"-csi-addons"), nil, []string{driver})
 	}
 }
 
@@ -50,7 +52,7 @@ func (c *check) checkAddon(name string, lease *coordinationv1.Lease, known []*v1
 		duration = time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, 0)) * time.Second
 		renewed = c.cfg.Clock.Since(lease.Spec.RenewTime.Time) < max(duration, longLease)
 	}
-	leaders := replicas(filter(c.allPods, func(pod *v1.Pod) bool { return holds(pod, lease) }))
+	leaders := replicas(filter(c.allPods, func(pod *v1.Pod) bool { return attachers.Holds(pod, lease) }))
 	workloads := workloadsOf(slices.Concat(known, leaders))
 	ready := c.readyAmong(filter(c.allPods, func(pod *v1.Pod) bool { return workloads.Has(workloadOf(pod)) }))
 	if len(ready) == 0 && !renewed {
@@ -108,12 +110,12 @@ func (c *Checker) ControllerPlugins(pods []*v1.Pod) []*v1.Pod {
 // activeAttachers returns the pods that may hold the Lease of a driver's attacher. On the host's network, the holder is
 // the node's name, which fits each attacher of that namespace there.
 func (c *Checker) activeAttachers(driver string) []*v1.Pod {
-	lease := c.findLease(attacherLeaseName(driver), c.attacherNamespaces(driver))
+	lease := c.finder.LeaseOf(driver)
 	if lease == nil {
 		return nil
 	}
 	pods, _ := c.pods.Pods(lease.Namespace).List(labels.Everything()) // listers do not fail
 	return filter(pods, func(pod *v1.Pod) bool {
-		return holds(pod, lease) && slices.ContainsFunc(pod.Spec.Containers, isAttacher)
+		return attachers.Holds(pod, lease) && kube.HasAttacher(pod)
 	})
 }

@@ -1,10 +1,8 @@
-package dependency
+package detachfence
 
 import (
 	"cmp"
 	"maps"
-	"slices"
-	"strings"
 	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
@@ -15,16 +13,13 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 )
 
 // defaultLeaseSeconds is that of external-attacher.
 const defaultLeaseSeconds = 15
-
-func attacherLeaseName(driver string) string {
-	return leader.SanitizeName(coverage.AttacherLeasePrefix + strings.ToLower(driver))
-}
 
 // terms remembers who has held one attacher's Lease, which keeps no former holder. A standby of ours watches too.
 type terms struct {
@@ -65,7 +60,7 @@ func (t *Thaw) onLease(before, lease *coordinationv1.Lease) {
 	known := t.terms[key]
 	maps.DeleteFunc(known.byPod, func(_ types.UID, last term) bool { return !t.mayBeFrozen(last) })
 	if lease == nil || lease.Spec.RenewTime == nil {
-		if len(known.byPod) == 0 || !t.checker.hasStorageRights(key.Namespace) {
+		if len(known.byPod) == 0 || !t.cfg.Finder.Trusts(key.Namespace) {
 			delete(t.terms, key)
 		}
 		return
@@ -87,7 +82,7 @@ func (t *Thaw) onLease(before, lease *coordinationv1.Lease) {
 // onPod forgets the terms of an attacher that has stopped.
 func (t *Thaw) onPod(before, after *v1.Pod) {
 	pod := cmp.Or(after, before)
-	if !slices.ContainsFunc(pod.Spec.Containers, isAttacher) {
+	if !kube.HasAttacher(pod) {
 		return
 	}
 	t.mu.Lock()
@@ -101,21 +96,21 @@ func (t *Thaw) onPod(before, after *v1.Pod) {
 
 // mayBeFrozen reports whether a term lasted at the last heartbeat of a node that still exists.
 func (t *Thaw) mayBeFrozen(last term) bool {
-	_, err := t.checker.nodes.Get(last.node)
-	return err == nil && t.heartbeats.RenewTime(last.node).Before(last.expires)
+	_, err := t.nodes.Get(last.node)
+	return err == nil && t.cfg.Heartbeats.RenewTime(last.node).Before(last.expires)
 }
 
 // nodesThatLed returns the nodes on which an attacher of the driver is known to have led at their last heartbeat.
 func (t *Thaw) nodesThatLed(driver string) sets.Set[string] {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	nodes, name, counts := sets.New[string](), attacherLeaseName(driver), t.checker.attacherNamespaces(driver)
+	nodes, name, counts := sets.New[string](), attachers.LeaseName(driver), t.cfg.Finder.NamespacesOf(driver)
 	for key, known := range t.terms {
 		if key.Name != name || !counts(key.Namespace) {
 			continue
 		}
 		for _, last := range known.byPod {
-			if t.heartbeats.RenewTime(last.node).Before(last.expires) {
+			if t.cfg.Heartbeats.RenewTime(last.node).Before(last.expires) {
 				nodes.Insert(last.node)
 			}
 		}
@@ -132,5 +127,5 @@ func (t *Thaw) holdersKnownSince(lease *coordinationv1.Lease) *metav1.MicroTime 
 
 // holdersOf is empty if the holder's host name is neither its pod's name nor its Node's.
 func (t *Thaw) holdersOf(lease *coordinationv1.Lease) []*v1.Pod {
-	return filter(t.attachers(""), func(pod *v1.Pod) bool { return holds(pod, lease) })
+	return filter(t.attacherPods(""), func(pod *v1.Pod) bool { return attachers.Holds(pod, lease) })
 }

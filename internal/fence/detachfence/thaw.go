@@ -1,4 +1,4 @@
-package dependency
+package detachfence
 
 import (
 	"errors"
@@ -10,10 +10,13 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/client-go/informers"
+	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
@@ -23,26 +26,37 @@ import (
 // Thaw finds the attachers that could undo a detach. A leader that thaws works on for some seconds. It finds that the
 // driver's list lacks an attachment of its stale cache, and publishes that again, without a request that could be denied.
 type Thaw struct {
-	checker *Checker
+	cfg     ThawConfig
+	nodes   corelisters.NodeLister
+	volumes corelisters.PersistentVolumeLister
 	podsOn  kube.Index[v1.Pod]
-	// attachers has, under "", the pods with an attacher of any driver.
-	attachers kube.Index[v1.Pod]
-	// heartbeats has the Leases of the nodes.
-	heartbeats nodestate.LeaseCache
-	// overdue returns the nodes that no longer renew them.
-	overdue func() []string
+	// attacherPods has, under "", the pods with an attacher of any driver.
+	attacherPods kube.Index[v1.Pod]
 
 	mu sync.Mutex
 	// terms are by Lease.
 	terms map[cache.ObjectName]terms
 }
 
-// NewThaw needs Informers, Drivers, HasStorageRights, Trust and Clock of cfg.
-func NewThaw(cfg Config, elections cache.SharedInformer, heartbeats nodestate.LeaseCache, overdue func() []string) (*Thaw, error) {
-	pods := cfg.Informers.Core().V1().Pods().Informer()
+// ThawConfig configures a Thaw.
+type ThawConfig struct {
+	Informers informers.SharedInformerFactory
+	// Elections fills the store of Finder.
+	Elections cache.SharedInformer
+	Finder    attachers.Finder
+	// Heartbeats has the Leases of the nodes, and Overdue returns the nodes that no longer renew them.
+	Heartbeats nodestate.LeaseCache
+	Overdue    func() []string
+	Trust      nodestate.Trust
+}
+
+// NewThaw begins to record which pods hold the attachers' Leases.
+func NewThaw(cfg ThawConfig) (*Thaw, error) {
+	core := cfg.Informers.Core().V1()
+	pods := core.Pods().Informer()
 	podsOn, nodeErr := kube.PodsByNode(pods)
-	attachers, attacherErr := kube.NewIndex(pods, "dependency/attachers", func(pod *v1.Pod) []string {
-		if slices.ContainsFunc(pod.Spec.Containers, isAttacher) {
+	attacherPods, attacherErr := kube.NewIndex(pods, "detachfence/attachers", func(pod *v1.Pod) []string {
+		if kube.HasAttacher(pod) {
 			return []string{""}
 		}
 		return nil
@@ -50,9 +64,8 @@ func NewThaw(cfg Config, elections cache.SharedInformer, heartbeats nodestate.Le
 	if err := errors.Join(nodeErr, attacherErr); err != nil {
 		return nil, fmt.Errorf("indexing pods: %w", err)
 	}
-	cfg.Elections = elections.GetStore()
-	t := &Thaw{checker: New(cfg), podsOn: podsOn, attachers: attachers, heartbeats: heartbeats, overdue: overdue, terms: map[cache.ObjectName]terms{}}
-	if _, err := elections.AddEventHandler(kube.OnChange(t.onLease)); err != nil {
+	t := &Thaw{cfg: cfg, nodes: core.Nodes().Lister(), volumes: core.PersistentVolumes().Lister(), podsOn: podsOn, attacherPods: attacherPods, terms: map[cache.ObjectName]terms{}}
+	if _, err := cfg.Elections.AddEventHandler(kube.OnChange(t.onLease)); err != nil {
 		return nil, fmt.Errorf("watching the Leases of the attachers: %w", err)
 	}
 	if _, err := pods.AddEventHandler(kube.OnChange(t.onPod)); err != nil {
@@ -63,7 +76,7 @@ func NewThaw(cfg Config, elections cache.SharedInformer, heartbeats nodestate.Le
 
 // Check fails if the node of an attachment, were it frozen, could get the volume back. It answers from memory.
 func (t *Thaw) Check(va *storagev1.VolumeAttachment) error {
-	pv, err := t.checker.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, ""))
+	pv, err := t.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, ""))
 	if !catalog.DriverNamed(va.Spec.Attacher).MayAttachAgain(err == nil && volume.Exclusive(pv)) {
 		return nil
 	}
@@ -79,15 +92,15 @@ func (t *Thaw) Check(va *storagev1.VolumeAttachment) error {
 // findFrozenNodes returns the silent nodes that may resume with an attacher. It has cached the attachments of all nodes.
 func (t *Thaw) findFrozenNodes(driver string) (frozen []string) {
 	names := t.nodesThatLed(driver)
-	for _, pod := range t.attachers("") {
+	for _, pod := range t.attacherPods("") {
 		names.Insert(pod.Spec.NodeName)
 	}
 	for _, name := range sets.List(names) {
-		node, err := t.checker.nodes.Get(name)
-		if err != nil || nodestate.Of(node, nodestate.FailureConfirmed, t.checker.cfg.Trust).Phase() == nodestate.Off {
+		node, err := t.nodes.Get(name)
+		if err != nil || nodestate.Of(node, nodestate.FailureConfirmed, t.cfg.Trust).Phase() == nodestate.Off {
 			continue
 		}
-		if nodestate.Reported(node).Unknown() || slices.Contains(t.overdue(), name) {
+		if nodestate.Reported(node).Unknown() || slices.Contains(t.cfg.Overdue(), name) {
 			frozen = append(frozen, name)
 		}
 	}
@@ -99,20 +112,24 @@ func (t *Thaw) mayHaveLed(driver, node string) bool {
 	if t.nodesThatLed(driver).Has(node) {
 		return true // even if its pod was deleted, which does not end a frozen process
 	}
-	onNode := &check{Checker: t.checker, allPods: t.podsOn(node)}
-	candidates := filter(onNode.allPods, comparesLists)
+	onNode := t.podsOn(node)
+	candidates := filter(onNode, comparesLists)
 	if len(candidates) == 0 {
 		return false
 	}
-	lease, heartbeat := onNode.attacherLease(driver), metav1.NewMicroTime(t.heartbeats.RenewTime(node))
+	lease, heartbeat := t.cfg.Finder.LeaseOf(driver), metav1.NewMicroTime(t.cfg.Heartbeats.RenewTime(node))
 	if lease != nil && t.holdersKnownSince(lease).Before(&heartbeat) {
 		return false
 	}
 	// The leader of that time is unknown, or every replica acts because there is no election.
 	besideLease := func(pod *v1.Pod) bool { return lease != nil && pod.Namespace == lease.Namespace }
-	return slices.ContainsFunc(candidates, besideLease) || len(onNode.besidePlugin(driver, candidates)) > 0
+	return slices.ContainsFunc(candidates, besideLease) || len(t.cfg.Finder.BesidePlugin(driver, candidates, onNode)) > 0
 }
 
 func comparesLists(pod *v1.Pod) bool {
-	return !kube.Finished(pod) && slices.ContainsFunc(pod.Spec.Containers, func(c v1.Container) bool { return isAttacher(c) && !kube.NeverReconciles(c) })
+	return !kube.Finished(pod) && slices.ContainsFunc(pod.Spec.Containers, func(c v1.Container) bool { return kube.IsAttacher(c) && !kube.NeverReconciles(c) })
+}
+
+func filter(pods []*v1.Pod, keep func(*v1.Pod) bool) []*v1.Pod {
+	return slices.DeleteFunc(slices.Clone(pods), func(pod *v1.Pod) bool { return !keep(pod) })
 }

@@ -1,4 +1,4 @@
-package dependency
+package detachfence
 
 import (
 	"testing"
@@ -9,10 +9,22 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
+
+func meta(namespace, name string) metav1.ObjectMeta {
+	return metav1.ObjectMeta{Namespace: namespace, Name: name}
+}
+
+func aPod(app, node string) *v1.Pod {
+	return &v1.Pod{ObjectMeta: meta("kube-system", app+"-"+node), Spec: v1.PodSpec{NodeName: node, Containers: []v1.Container{{Name: app}}}}
+}
 
 func TestWhichAttacherMayUndoADetach(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -27,19 +39,30 @@ func TestWhichAttacherMayUndoADetach(t *testing.T) {
 		"the driver lists no nodes":          {"csi.hpe.com", "attacher-n1", false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			plugin := aPod("DaemonSet", "plugin", "n1")
+			plugin := aPod("plugin", "n1")
 			plugin.Spec.Volumes = []v1.Volume{{VolumeSource: v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/var/lib/kubelet/plugins/" + c.driver}}}}
 			spec := coordinationv1.LeaseSpec{HolderIdentity: &c.holder, AcquireTime: new(metav1.NewMicroTime(time.Now().Add(-time.Hour))), RenewTime: new(metav1.NowMicro())}
-			all := objects{plugin, aPod("ReplicaSet", "attacher", "n1"), aPod("ReplicaSet", "attacher", "n2"), &coordinationv1.Lease{ObjectMeta: meta(v1.NamespaceNodeLease, "n1"), Spec: spec}}
+			pv := &v1.PersistentVolume{ObjectMeta: meta("", "pv")}
+			pv.Spec.CSI = &v1.CSIPersistentVolumeSource{Driver: c.driver}
+			api := fakeapi.New(pv, plugin, aPod("attacher", "n1"), aPod("attacher", "n2"), &coordinationv1.Lease{ObjectMeta: meta(v1.NamespaceNodeLease, "n1"), Spec: spec})
 			if c.holder != "" {
-				all = append(all, &coordinationv1.Lease{ObjectMeta: meta("kube-system", "external-attacher-leader-"+leader.SanitizeName(c.driver)), Spec: spec})
+				api.Add(&coordinationv1.Lease{ObjectMeta: meta("kube-system", "external-attacher-leader-"+leader.SanitizeName(c.driver)), Spec: spec})
 			}
-			cfg := withDatabase(t, c.driver, all...)
-			leases := cfg.Informers.Coordination().V1().Leases().Informer()
-			thaw, err := NewThaw(cfg, leases, nodestate.NewLeaseCache(leases.GetIndexer()), func() []string { return nil })
+			factory := fakeapi.NewInformers(api)
+			pods := factory.Core().V1().Pods().Informer()
+			factory.Start(t.Context().Done())
+			t.Cleanup(factory.Shutdown)
+			<-pods.HasSyncedChecker().Done()
+			leases := factory.Coordination().V1().Leases().Informer()
+			thaw, err := NewThaw(ThawConfig{
+				Informers: factory, Elections: leases, Heartbeats: nodestate.NewLeaseCache(leases.GetIndexer()), Overdue: func() []string { return nil },
+				Finder: attachers.Finder{Elections: leases.GetStore(), Drivers: volume.ClusterDrivers(nil, nil), Clock: clock.RealClock{}},
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
+			factory.Start(t.Context().Done())
+			factory.WaitForCacheSync(t.Context().Done())
 			synctest.Wait()
 			va := storagev1.VolumeAttachmentSpec{Attacher: c.driver, NodeName: "n1", Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: new("pv")}}
 			if err := thaw.Check(&storagev1.VolumeAttachment{Spec: va}); (err != nil) != c.want {
