@@ -130,7 +130,7 @@ func TestForecastDoesNotCallAWorkingNodeDead(t *testing.T) {
 }
 
 func TestForecastForAFailedNodeNamesTheWayOut(t *testing.T) {
-	if o := hung("obstacle n1").forecast("n1")[0].DeadNode; !strings.Contains(o.Remedy, "confirm-off") {
+	if o := hung("obstacle n1").forecast("n1")[0].DeadNode; o.Remedy != move.NoPowerFence.Row().Remedy {
 		t.Errorf("%+v", o)
 	}
 }

@@ -53,9 +53,15 @@ func (o *outage) describe(e explanation, subject move.Subject, now time.Time) st
 		o.patientAt = now
 	}
 	deadline := o.blockedAt(e)
-	out.Blocked = !now.Before(deadline) || now.Sub(o.since) >= move.LongOutage
-	nothingFailed := o.kind == status.Stuck && e.ofWorkload
-	out.Pages = out.Blocked && !nothingFailed
+	isLong := now.Sub(o.since) >= move.LongOutage
+	out.Blocked = isLong || !now.Before(deadline)
+	switch {
+	case o.kind == status.Stuck && e.ofWorkload: // nothing has failed
+	case e.endsWithoutUs:
+		out.Pages = isLong
+	default:
+		out.Pages = out.Blocked
+	}
 	if e.cause.Reason != "" {
 		e.why, e.lastError, e.uncertain = e.cause, e.causeError, true
 		out.Reason, out.Message, out.LastError = string(e.why.Reason), e.why.Explanation(), e.lastError

@@ -38,6 +38,8 @@ type explanation struct {
 	uncertain bool
 	// ofWorkload is true if a mistake in the pod's own spec can cause the wait.
 	ofWorkload bool
+	// endsWithoutUs is true if Kubernetes ends the outage within minutes, whatever the move waits for.
+	endsWithoutUs bool
 	// cause is what lies behind why, if that is known. It is shown in its place, and does not change the deadline.
 	cause      move.Finding
 	causeError string
@@ -116,6 +118,7 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 	if e.step != status.Starting && e.why.Effect() != move.Refuses {
 		e.cause, e.causeError = t.findLateDetach(o)
 	}
+	e.endsWithoutUs = e.step != status.Starting && e.cause.Reason == "" && t.isEndedByKubernetes(o)
 	if e.why.Reason == move.PowerOff { // some platforms detach only from a machine that is off
 		e.causeError = cmp.Or(e.causeError, e.lastError)
 	}

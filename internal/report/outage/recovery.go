@@ -6,14 +6,20 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // An outage ends when the pod or its successor is as well as the pod was before the failure, or when no successor is wanted.
 
-// firstReportWithin is how soon after its scheduling the kubelet reports a new pod as not Ready.
-const firstReportWithin = 5 * time.Second
+const (
+	// firstReportWithin is how soon after its scheduling the kubelet reports a new pod as not Ready.
+	firstReportWithin = 5 * time.Second
+	// defaultTolerationSeconds is how long a pod stays on an unreachable node, unless its spec says otherwise.
+	defaultTolerationSeconds = 300
+)
 
 // hit returns the outage of a pod that the failure has hit.
 func (f failure) hit(pod *v1.Pod) outage {
@@ -80,4 +86,25 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 	}
 	// An older pod that shares the claim replaces nothing.
 	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return pod.CreationTimestamp.Before(&o.pod.CreationTimestamp) })
+}
+
+// isEndedByKubernetes reports whether a pod gets past a dead node without ha-sidecar. Kubernetes evicts a pod after five
+// minutes, which helps a ReplicaSet on a share. It detaches a volume by force six minutes after its last pod is gone.
+func (t *Tracker) isEndedByKubernetes(o *outage) bool {
+	if state, _ := t.stateOf(o.node); state.Ready() || o.kind != status.DeadNode {
+		return false
+	}
+	volumes := t.reader.VolumesOf(o.pod)
+	if o.isSuccessor {
+		return !slices.ContainsFunc(t.podsOn(o.node), func(old *v1.Pod) bool {
+			return !kube.Finished(old) && slices.ContainsFunc(volumes, func(pv *v1.PersistentVolume) bool { return t.uses(old, pv.Name) })
+		})
+	}
+	needsDetach := func(pv *v1.PersistentVolume) bool {
+		return volume.Exclusive(pv) && t.attachmentOf(pv.Name, o.node) != nil
+	}
+	isBrief := func(toleration v1.Toleration) bool {
+		return toleration.Key == v1.TaintNodeUnreachable && toleration.TolerationSeconds != nil && *toleration.TolerationSeconds <= defaultTolerationSeconds
+	}
+	return move.IsOwnedBy(o.pod, "ReplicaSet") && slices.ContainsFunc(o.pod.Spec.Tolerations, isBrief) && !slices.ContainsFunc(volumes, needsDetach)
 }

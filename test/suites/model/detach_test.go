@@ -113,7 +113,11 @@ func TestPodStaysWithoutTheProofOfItsDetach(t *testing.T) {
 				w.run(30 * time.Second)
 				w.do(func() { w.kill(time.Second) })
 				w.run(2 * time.Minute)
-				w.wantDown("db-1", "confirm-off")
+				if name == "the detach fails" {
+					w.wantDown("db-1", "the log of the driver's attacher")
+				} else {
+					w.wantDown("db-1", "confirm-off")
+				}
 				w.each(func(m *machine) { w.taintByHand(m); w.attacher = attacher{} }, "n1")
 				w.await("the pod runs elsewhere", time.Minute, w.allRun)
 			})
@@ -132,7 +136,7 @@ func TestPodRunsAgainIfItsNodeReturnsDuringTheDetach(t *testing.T) {
 					t.Error("want the pod to run only in the boot that has its mount")
 				}
 				if !w.runsWell("db-1") {
-					w.wantDown("db-1", "the driver's log")
+					w.wantDown("db-1", "the log of the driver's attacher")
 				}
 				for _, wait := range w.status().Instance.Waits {
 					if strings.Contains(wait.Remedy, "or make sure that the machine is off") {
