@@ -1,6 +1,7 @@
 package survey
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 
@@ -12,13 +13,20 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
+const (
+	// maxPagingNamespaces bounds the series of the paging pods, and so the number of pages.
+	maxPagingNamespaces = 20
+	// otherNamespaces stands for the namespaces beyond that bound. It is not a valid name of a namespace.
+	otherNamespaces = "_other"
+)
+
 // collector has series only while the process surveys, so that a standby adds nothing to a sum. Their labels are
-// codes, never the text of a user.
+// codes or names of namespaces, never free text.
 type collector struct {
 	metricset.Collector
 	surveyor                                    *Surveyor
 	held, pods, unprotected, problems, duration *metrics.Desc
-	down, overdue, moved                        *metrics.Desc
+	down, paging, overdue, moved                *metrics.Desc
 }
 
 func newCollector(s *Surveyor) *collector {
@@ -29,9 +37,27 @@ func newCollector(s *Surveyor) *collector {
 	c.problems = c.Gauge("ha_sidecar_setup_problems", "Faults of the set-up, which ha-sidecar status explains.", "code")
 	c.duration = c.Gauge("ha_sidecar_survey_duration_seconds", "How long the last survey of all pods took.")
 	c.down = c.Gauge("ha_sidecar_pods_down", "Covered pods that are down for a cause outside their own program.", "blocked", "reason")
+	c.paging = c.Gauge("ha_sidecar_paging_pods", "Pods that are down after a failure, and need a person or have been down for 10 minutes.", "pod_namespace", "reason")
 	c.overdue = c.Gauge("ha_sidecar_overdue_waits", "Waits of moves, holds and fences that have outlasted their deadline.", "reason")
 	c.moved = c.Gauge("ha_sidecar_moved_volumes_last_hour", "Volumes whose pods were moved within the last hour.")
 	return c
+}
+
+// countPaging counts the outages that page, by namespace and reason. It names the namespaces with the oldest outages,
+// so that a later failure does not rename an alert that fires.
+func countPaging(outages []status.Outage) map[[2]string]int {
+	outages = slices.DeleteFunc(slices.Clone(outages), func(o status.Outage) bool { return !o.Pages })
+	slices.SortFunc(outages, func(a, b status.Outage) int {
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Namespace, b.Namespace))
+	})
+	pods, names := map[[2]string]int{}, map[string]string{}
+	for _, o := range outages {
+		if len(names) < maxPagingNamespaces {
+			names[o.Namespace] = o.Namespace
+		}
+		pods[[2]string{cmp.Or(names[o.Namespace], otherNamespaces), o.Reason}]++
+	}
+	return pods
 }
 
 func (c *collector) collectDown(ch chan<- metrics.Metric, d down) {
@@ -41,6 +67,9 @@ func (c *collector) collectDown(ch chan<- metrics.Metric, d down) {
 	}
 	for labels, n := range pods {
 		ch <- metricset.Sample(c.down, n, labels[:]...)
+	}
+	for labels, n := range countPaging(d.outages) {
+		ch <- metricset.Sample(c.paging, n, labels[:]...)
 	}
 	if moved := c.surveyor.cfg.MovedLastHour; moved != nil {
 		ch <- metricset.Sample(c.moved, moved())

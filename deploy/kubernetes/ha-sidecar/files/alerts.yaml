@@ -2,6 +2,8 @@
 #
 # Most gauges exist only on the leader, and a new leader needs time to fill them. max_over_time bridges that gap,
 # so that a change of leader neither resolves an alert nor starts its "for" again.
+#
+# An alert is critical only if a person must act now. HASidecarPodDown pages for an outage, so its causes are warnings.
 groups:
   - name: ha-sidecar.replicas
     rules:
@@ -45,7 +47,7 @@ groups:
       - alert: HASidecarMoveRefused
         expr: max by (reason) (max_over_time(ha_sidecar_failover_answers{job="$job", action="refuse", reason!~"DaemonSetPod|MirrorPod"}[2m])) > 0
         for: 5m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: Pods stay on a failed node or volume.
           description: ha-sidecar refuses to move them, for the reason {{ $labels.reason }}. They stay until you remove the cause.
@@ -53,14 +55,14 @@ groups:
       - alert: HASidecarVolumeFailing
         expr: max(max_over_time(ha_sidecar_failover_answers{job="$job", action!="refuse", reason!~"Degraded|Suspect|NotAttached"}[2m])) > 0
         for: 10m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: A volume keeps failing, and its pods have not moved.
           description: The move waits, is stuck, or cannot help, or ha-sidecar only observes.
       - alert: HASidecarBreakerOpen
         expr: max(max_over_time(ha_sidecar_failover_breaker_open{job="$job"}[2m])) == 1
         for: 5m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: Too many nodes have failed at once.
           description: The circuit breaker is open or half-open, so pods are moved only as trials. Check the storage system first.
@@ -71,11 +73,15 @@ groups:
           summary: Power fencing has stopped.
           description: No machine is switched off any more. If a node kept running after its device had reported it off, two nodes may have written to its volumes.
       - alert: HASidecarPodDown
-        expr: max(max_over_time(ha_sidecar_pods_down{job="$job", blocked="true"}[2m])) > 0
+        expr: max by (pod_namespace, reason) (max_over_time(ha_sidecar_paging_pods{job="$job"}[2m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: A pod is down, and its move is blocked.
-          description: "Pods: {{ $value }}. kubectl ha-sidecar status -A names each, with the last error and the way out."
+          summary: >-
+            A pod is down in {{ if eq $labels.pod_namespace "_other" }}a further namespace{{ else }}namespace {{ $labels.pod_namespace }}{{ end }},
+            for the reason {{ $labels.reason }}.
+          description: >-
+            Pods that need you: {{ $value }}. To see each with its cause and what to do, run:
+            kubectl ha-sidecar status {{ if eq $labels.pod_namespace "_other" }}-A{{ else }}-n {{ $labels.pod_namespace }}{{ end }}
       - alert: HASidecarPodMoved
         expr: max(max_over_time(ha_sidecar_moved_volumes_last_hour{job="$job"}[2m])) > 0
         labels: {severity: info}
@@ -90,7 +96,7 @@ groups:
           description: "The wait is {{ $labels.reason }}. kubectl ha-sidecar status names the object that it waits for."
       - alert: HASidecarMachineNotBack
         expr: max by (reason) (max_over_time(ha_sidecar_overdue_waits{job="$job", reason=~"Machine.*"}[2m])) > 0
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: A machine that was switched off has not come back.
           description: "The wait is {{ $labels.reason }}. kubectl ha-sidecar status names the node and the last error."

@@ -118,7 +118,22 @@
       series:
         ha_sidecar_pods_down{pod="a", blocked="false", reason="Unconfirmed"}: _x10 1 stale
         ha_sidecar_pods_down{pod="a", blocked="true", reason="PowerOff"}: _x11 1x9 stale
-      firing: {10m: [], 11m: [HASidecarPodDown], 25m: []}
+        ha_sidecar_paging_pods{pod="a", pod_namespace="shop", reason="PowerOff"}: _x11 1x9 stale
+      firing: {10m: [], 11m: ['HASidecarPodDown{pod_namespace="shop", reason="PowerOff"}'], 25m: []}
+    - name: each namespace has its page, which outlasts the leader
+      series:
+        ha_sidecar_paging_pods{pod="a", pod_namespace="shop", reason="NoFence"}: 2x4 stale
+        ha_sidecar_paging_pods{pod="b", pod_namespace="shop", reason="NoFence"}: _x6 2x9 stale
+        ha_sidecar_paging_pods{pod="b", pod_namespace="mail", reason="NoFence"}: _x8 1x7 stale
+      firing:
+        5m: ['HASidecarPodDown{pod_namespace="shop", reason="NoFence"}']
+        9m: ['HASidecarPodDown{pod_namespace="shop", reason="NoFence"}', 'HASidecarPodDown{pod_namespace="mail", reason="NoFence"}']
+        20m: []
+    - name: a new pod cannot start, although nothing has failed
+      series:
+        ha_sidecar_pods_down{pod="a", blocked="true", reason="CannotStart"}: _x3 1x60
+        ha_sidecar_overdue_waits{pod="a", reason="CannotStart"}: _x3 1x60
+      firing: {2m: [], 4m: ['HASidecarWaitOverdue{reason="CannotStart"}'], 60m: ['HASidecarWaitOverdue{reason="CannotStart"}']}
     - name: a move that works does not page
       series:
         ha_sidecar_pods_down{pod="a", blocked="false", reason="Fencing"}: _x10 1 stale
