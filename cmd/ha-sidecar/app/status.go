@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/prometheus/client_golang/prometheus"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/tools/cache"
@@ -19,6 +18,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -128,6 +128,14 @@ func (r *reporter) mode() string {
 	return r.opts.Failover.Mode
 }
 
+// describe fills in the identity and the settings of the process, for both the report and the gauges.
+func (r *reporter) describe(in *status.Instance) {
+	in.Name, in.Version, in.Acting = r.drivers.Name(), version.Get().Version, r.leader.IsLeader()
+	in.Controllers = r.built.running
+	in.Namespace, in.Lease = r.namespace, leaseName(ownLease, in.Name)
+	in.Mode, in.Fence, in.Scope = r.mode(), r.built.fenceNames(r.opts), string(r.opts.Failover.Policy.Scope)
+}
+
 // report adds what the process is, whether it leads or not, to what its survey knows.
 func (r *reporter) report(ctx context.Context, q survey.Query) (report status.Report, err error) {
 	if r.built.surveyor == nil {
@@ -136,10 +144,7 @@ func (r *reporter) report(ctx context.Context, q survey.Query) (report status.Re
 		return report, err
 	}
 	in := &report.Instance
-	in.Name, in.Version, in.Acting = r.drivers.Name(), version.Get().Version, r.leader.IsLeader()
-	in.Controllers = r.built.running
-	in.Namespace, in.Lease = r.namespace, leaseName(ownLease, in.Name)
-	in.Mode, in.Fence, in.Scope = r.mode(), r.built.fenceNames(r.opts), string(r.opts.Failover.Policy.Scope)
+	r.describe(in)
 	problems, checks := r.checkDriver()
 	for _, denial := range r.checkPermissions(ctx, r.process.enabled, r.built) {
 		problems, checks = append(problems, denial.Problem), append(checks, denial.Caveats)
@@ -189,22 +194,29 @@ func (d *debug) serveStatus(w http.ResponseWriter, req *http.Request) {
 	_ = json.NewEncoder(body).Encode(report) // it fails only if the client has gone
 }
 
-// registerGauges shows how the process is set, and whether it acts.
+// processGauges show how the process is set, and whether it acts. They are computed at each scrape, because a
+// StorageClass can declare a fence at any time.
+type processGauges struct {
+	metricset.Collector
+	reporter     *reporter
+	info, acting *metrics.Desc
+}
+
 func (r *reporter) registerGauges() error {
-	info := metrics.NewGaugeVec(&metrics.GaugeOpts{
-		Name: "ha_sidecar_failover_info", Help: "Always 1; the labels are the settings of failover.", StabilityLevel: metrics.ALPHA,
-	}, []string{"driver", "mode", "fence", "scope"})
-	acting := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "ha_sidecar_acting", Help: "[ALPHA] 1 if this process holds all its leases, and so runs its controllers.",
-	}, func() float64 {
-		if r.leader.IsLeader() {
-			return 1
-		}
-		return 0
-	})
-	if err := errors.Join(r.registry.Register(info), r.registry.Registerer().Register(acting)); err != nil {
-		return fmt.Errorf("registering the gauges of the process: %w", err)
+	g := &processGauges{reporter: r}
+	g.info = g.Gauge("ha_sidecar_failover_info", "Always 1; the labels are the settings of failover.", "driver", "mode", "fence", "scope")
+	g.acting = g.Gauge("ha_sidecar_acting", "1 if this process holds all its leases, and so runs its controllers.")
+	return new(metricset.Set).Register(r.registry, g)
+}
+
+// CollectWithStability implements metrics.StableCollector.
+func (g *processGauges) CollectWithStability(ch chan<- metrics.Metric) {
+	var in status.Instance
+	g.reporter.describe(&in)
+	acting := 0
+	if in.Acting {
+		acting = 1
 	}
-	info.WithLabelValues(r.drivers.Name(), r.mode(), r.opts.fence().name, string(r.opts.Failover.Policy.Scope)).Set(1)
-	return nil
+	ch <- metricset.Sample(g.acting, acting)
+	ch <- metricset.Sample(g.info, 1, in.Name, in.Mode, in.Fence, in.Scope)
 }
