@@ -24,15 +24,16 @@ const (
 // codes or names of namespaces, never free text.
 type collector struct {
 	metricset.Collector
-	surveyor                                    *Surveyor
-	held, pods, unprotected, problems, duration *metrics.Desc
-	down, paging, overdue, moved                *metrics.Desc
+	surveyor                                               *Surveyor
+	held, pods, protected, unprotected, problems, duration *metrics.Desc
+	down, paging, overdue, moved                           *metrics.Desc
 }
 
 func newCollector(s *Surveyor) *collector {
 	c := &collector{surveyor: s}
 	c.held = c.Gauge("ha_sidecar_held_nodes", "Nodes that a hold keeps pods off.")
 	c.pods = c.Gauge("ha_sidecar_stateful_pods", "Pods on nodes with a volume that this ha-sidecar watches, at the last survey.")
+	c.protected = c.Gauge("ha_sidecar_protected_pods", "Pods that would be moved in a failure in the current mode, at the last survey.", "failure")
 	c.unprotected = c.Gauge("ha_sidecar_unprotected_pods", "Pods that enforce would not move in a failure, at the last survey.", "failure", "reason")
 	c.problems = c.Gauge("ha_sidecar_setup_problems", "Faults of the set-up, which ha-sidecar status explains.", "code")
 	c.duration = c.Gauge("ha_sidecar_survey_duration_seconds", "How long the last survey of all pods took.")
@@ -107,6 +108,7 @@ func (c *collector) CollectWithStability(ch chan<- metrics.Metric) {
 	}
 	send(c.pods, watched)
 	for failure, coverage := range map[status.Failure]status.Coverage{status.LostPath: protection.LostPath, status.DeadNode: protection.DeadNode} {
+		send(c.protected, coverage.Protected, string(failure))
 		for reason, n := range coverage.Blocked {
 			send(c.unprotected, n, string(failure), reason)
 		}
