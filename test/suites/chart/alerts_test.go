@@ -155,6 +155,34 @@ func TestAlertsFireInTheirScenariosAlone(t *testing.T) {
 	}
 }
 
+func TestOnlyWhatNeedsAPersonIsCritical(t *testing.T) {
+	alerts := alertsOfAllInstallations(t)
+	maps.DeleteFunc(alerts, func(_ string, alert alertRule) bool { return alert.Labels["severity"] != "critical" })
+	want := []string{"HASidecarDriverDisconnected", "HASidecarNoLeader", "HASidecarPodDown", "HASidecarPowerFencingStopped"}
+	if got := slices.Sorted(maps.Keys(alerts)); !slices.Equal(got, want) {
+		t.Errorf("the critical alerts are %v, want %v", got, want)
+	}
+}
+
+func TestPageNamesTheNamespaceAndItsCommand(t *testing.T) {
+	const name = "HASidecarPodDown"
+	rules, alerts := alertsOf(t, cluster()...)
+	var tests []any
+	for _, tc := range []struct{ namespace, where, flag string }{{"shop", "namespace shop", "-n shop"}, {"_other", "a further namespace", "-A"}} {
+		labels := map[string]string{"pod_namespace": tc.namespace, "reason": "NoFence"}
+		maps.Copy(labels, alerts[name].Labels)
+		page := map[string]any{"exp_labels": labels, "exp_annotations": map[string]string{
+			"summary":     "A pod is down in " + tc.where + ", for the reason NoFence.",
+			"description": "Pods that need you: 2. To see each with its cause and what to do, run: kubectl ha-sidecar status " + tc.flag,
+			"runbook_url": alerts[name].Annotations["runbook_url"],
+		}}
+		test := scenario{Name: tc.namespace}.forPromtool(map[string]string{`ha_sidecar_paging_pods{pod_namespace="` + tc.namespace + `", reason="NoFence"}`: "2 2"})
+		test["alert_rule_test"] = []any{map[string]any{"eval_time": "1m", "alertname": name, "exp_alerts": []any{page}}}
+		tests = append(tests, test)
+	}
+	promtool(t, map[string]any{"rules.yaml": rules, "tests.yaml": map[string]any{"rule_files": []string{"rules.yaml"}, "tests": tests}}, "test rules tests.yaml")
+}
+
 var alertTextLabel = regexp.MustCompile(`\$labels\.(\w+)`)
 
 func TestEachAlertFiresWithTheLabelsThatItsTextUses(t *testing.T) {

@@ -173,7 +173,7 @@ type dashboardQuery struct{ Expr, LegendFormat string }
 
 type dashboardModel struct {
 	UID, Title string
-	Panels     []struct{ Targets []dashboardQuery }
+	Panels     []dashboardPanel
 	Templating struct {
 		List []struct {
 			Name    string
@@ -195,8 +195,7 @@ func dashboardIn(t *testing.T, namespace string) (model dashboardModel, configMa
 
 func dashboardQueries(t *testing.T) (queries []dashboardQuery) {
 	t.Helper()
-	model, _, _ := dashboardIn(t, "csi-example")
-	for _, panel := range model.Panels {
+	for _, panel := range allPanels(t) {
 		queries = append(queries, panel.Targets...)
 	}
 	if len(queries) < 30 {
@@ -214,19 +213,5 @@ func TestDashboardsOfTwoReleasesDoNotCollide(t *testing.T) {
 	}
 	if job := a.Templating.List[1]; mapA.Namespace != "grafana" || job.Name != "job" || job.Current.Value != alertJob {
 		t.Errorf("the dashboard is in namespace %s, and shows %+v", mapA.Namespace, job)
-	}
-}
-
-func TestDashboardOfTheClusterLacksOnlyTheSidecarsPanels(t *testing.T) {
-	out, err := template(t, path(t), cluster(dashboardOn)...)
-	must(t, err)
-	ofSidecar := regexp.MustCompile(`^(controller|ha_sidecar_(csi|attach|provisioner|capacity))_`)
-	metric := regexp.MustCompile(`(controller|ha_sidecar)_\w+`)
-	for _, query := range dashboardQueries(t) {
-		for _, name := range metric.FindAllString(query.Expr, -1) {
-			if shown := strings.Contains(out, name); shown == ofSidecar.MatchString(name) {
-				t.Errorf("the dashboard shows %s: %v", name, shown)
-			}
-		}
 	}
 }

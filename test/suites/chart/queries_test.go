@@ -23,6 +23,8 @@ import (
 type declared struct {
 	// labels has, for each metric, the strings of the call that creates it. Its labels are among them.
 	labels map[string]sets.Set[string]
+	// packages has, for each metric, the name of the package that creates it.
+	packages map[string]string
 	// literals are all strings. The values of labels are among them.
 	literals sets.Set[string]
 }
@@ -31,7 +33,7 @@ func declaredMetrics(t *testing.T) declared {
 	t.Helper()
 	root, err := rig.Root()
 	must(t, err)
-	d := declared{labels: map[string]sets.Set[string]{"up": {}}, literals: sets.Set[string]{}}
+	d := declared{labels: map[string]sets.Set[string]{"up": {}}, packages: map[string]string{}, literals: sets.Set[string]{}}
 	for _, dir := range []string{"cmd/ha-sidecar", "internal", "pkg"} {
 		must(t, filepath.WalkDir(filepath.Join(root, dir), func(name string, _ fs.DirEntry, err error) error {
 			if err != nil || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
@@ -57,7 +59,7 @@ func (d declared) add(file *ast.File) {
 		all := declaredStrings(node)
 		for _, name := range all {
 			if strings.HasPrefix(name, "ha_sidecar_") || strings.HasPrefix(name, "controller_") {
-				d.labels[name] = sets.New(all...)
+				d.labels[name], d.packages[name] = sets.New(all...), file.Name.Name
 			}
 		}
 	}

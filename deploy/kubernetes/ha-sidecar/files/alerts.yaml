@@ -92,8 +92,8 @@ groups:
         expr: max by (reason) (max_over_time(ha_sidecar_overdue_waits{job="$job", reason!~"Machine.*"}[2m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: A move, a hold or a fence has waited past its deadline.
-          description: "The wait is {{ $labels.reason }}. kubectl ha-sidecar status names the object that it waits for."
+          summary: A pod, a move, a hold or a fence has waited past its deadline.
+          description: "The wait is {{ $labels.reason }}. kubectl ha-sidecar status -A names the object that it waits for."
       - alert: HASidecarMachineNotBack
         expr: max by (reason) (max_over_time(ha_sidecar_overdue_waits{job="$job", reason=~"Machine.*"}[2m])) > 0
         labels: {severity: warning}
