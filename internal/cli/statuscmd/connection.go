@@ -107,7 +107,7 @@ func (c *Connection) listLeases(ctx context.Context, name string) ([]coordinatio
 		return nil, nil
 	}
 	namespace := c.options.installedIn
-	list, err := c.cluster.leases.Leases(namespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + name})
+	list, err := c.cluster.CoordinationV1().Leases(namespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + name})
 	if err == nil && namespace == "" {
 		list.Items, _, err = c.cluster.splitByTrust(ctx, list.Items)
 	}

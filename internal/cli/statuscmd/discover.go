@@ -17,10 +17,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
-	appsclient "k8s.io/client-go/kubernetes/typed/apps/v1"
-	coordinationclient "k8s.io/client-go/kubernetes/typed/coordination/v1"
-	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
-	rbacclient "k8s.io/client-go/kubernetes/typed/rbac/v1"
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/utils/clock"
@@ -35,11 +32,8 @@ const clockSkew = time.Minute
 
 // cluster is the user's connection to the API server.
 type cluster struct {
+	kubernetes.Interface
 	config *rest.Config
-	core   coreclient.CoreV1Interface
-	leases coordinationclient.CoordinationV1Interface
-	apps   appsclient.AppsV1Interface
-	rbac   rbacclient.RbacV1Interface
 	clock  clock.PassiveClock
 }
 
@@ -51,16 +45,7 @@ func newCluster(ctx context.Context, kubeconfig clientcmd.ClientConfig, clk cloc
 		return nil, fmt.Errorf("reading the kubeconfig: %w", err)
 	}
 	c.config.QPS, c.config.Timeout = -1, 0 // the context has the timeout
-	if c.core, err = coreclient.NewForConfig(c.config); err == nil {
-		c.leases, err = coordinationclient.NewForConfig(c.config)
-	}
-	if err == nil {
-		c.apps, err = appsclient.NewForConfig(c.config)
-	}
-	if err == nil {
-		c.rbac, err = rbacclient.NewForConfig(c.config)
-	}
-	if err != nil {
+	if c.Interface, err = kubernetes.NewForConfig(c.config); err != nil {
 		return nil, fmt.Errorf("creating a client from the kubeconfig: %w", err)
 	}
 	return c, logIn(ctx, c.config)
@@ -88,7 +73,7 @@ func (noTransport) RoundTrip(*http.Request) (*http.Response, error) {
 
 // collect asks the leaders of a namespace, or of all. One that does not answer gets a report with that problem.
 func (c *cluster) collect(ctx context.Context, namespace string, query url.Values) ([]status.Report, error) {
-	list, err := c.leases.Leases(namespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.namespace!=" + v1.NamespaceNodeLease})
+	list, err := c.CoordinationV1().Leases(namespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.namespace!=" + v1.NamespaceNodeLease})
 	if apierrors.IsForbidden(err) && namespace == "" {
 		return nil, fmt.Errorf("searching for ha-sidecar's Leases: %w; name its namespace with --ha-sidecar-namespace", err)
 	} else if err != nil {

@@ -57,7 +57,7 @@ func (c *cluster) followLeader(ctx context.Context, lease *coordinationv1.Lease,
 
 // readAgain returns the old Lease after an error.
 func (c *cluster) readAgain(ctx context.Context, lease *coordinationv1.Lease) *coordinationv1.Lease {
-	list, err := c.leases.Leases(lease.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + lease.Name})
+	list, err := c.CoordinationV1().Leases(lease.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + lease.Name})
 	if err != nil || len(list.Items) == 0 {
 		return lease
 	}

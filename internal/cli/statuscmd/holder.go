@@ -36,7 +36,7 @@ func (c *cluster) findHolders(ctx context.Context, namespace, holder string) (po
 		{metav1.NamespaceAll, fields.Set{"metadata.name": holder}},
 	} {
 		search.fields["status.phase"] = string(v1.PodRunning)
-		list, err := c.core.Pods(search.namespace).List(ctx, metav1.ListOptions{FieldSelector: search.fields.AsSelector().String()})
+		list, err := c.CoreV1().Pods(search.namespace).List(ctx, metav1.ListOptions{FieldSelector: search.fields.AsSelector().String()})
 		if err != nil && i == 0 {
 			return nil, fmt.Errorf("searching for the leader's pod: %w", cmp.Or(context.Cause(ctx), err))
 		}
@@ -90,7 +90,7 @@ var ownLabels = []string{
 func (c *cluster) checkReplicas(ctx context.Context, leader *v1.Pod) []status.Problem {
 	shared := maps.Clone(leader.Labels)
 	maps.DeleteFunc(shared, func(key, _ string) bool { return slices.Contains(ownLabels, key) })
-	list, err := c.core.Pods(leader.Namespace).List(ctx, metav1.ListOptions{LabelSelector: labels.Set(shared).String()})
+	list, err := c.CoreV1().Pods(leader.Namespace).List(ctx, metav1.ListOptions{LabelSelector: labels.Set(shared).String()})
 	if err != nil {
 		return nil
 	}

@@ -20,7 +20,7 @@ func (c *cluster) splitByTrust(ctx context.Context, leases []coordinationv1.Leas
 	for _, lease := range leases {
 		namespaces = append(namespaces, lease.Namespace)
 	}
-	trusted, err := coverage.ReadTrusted(ctx, c.rbac, c.core, namespaces)
+	trusted, err := coverage.ReadTrusted(ctx, c.RbacV1(), c.CoreV1(), namespaces)
 	if err != nil && !apierrors.IsForbidden(err) {
 		return nil, nil, fmt.Errorf("checking which Leases are ha-sidecar's: %w", cmp.Or(context.Cause(ctx), err))
 	}

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"k8s.io/client-go/kubernetes"
-
 	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -37,12 +35,8 @@ func (o *options) readDown(ctx context.Context, about subject) ([]status.Outage,
 	if err != nil {
 		return nil, err
 	}
-	client, err := kubernetes.NewForConfig(c.config)
-	if err != nil {
-		return nil, fmt.Errorf("creating a client from the kubeconfig: %w", err)
-	}
 	reports, err := c.collectAbout(ctx, about, func() ([]status.Report, error) {
-		found, err := outage.Read(ctx, client, about.namespace, o.clock)
+		found, err := outage.Read(ctx, c.Interface, about.namespace, o.clock)
 		return []status.Report{{Instance: status.Instance{Outages: found}}}, err
 	})
 	if err != nil {

@@ -84,7 +84,7 @@ func openStream(conn httpstream.Connection, kind, port string) (httpstream.Strea
 
 // dial tries a WebSocket and then SPDY, as kubectl does: some proxies pass only one of them.
 func (c *cluster) dial(pod *v1.Pod) (httpstream.Connection, error) {
-	address := c.core.RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("portforward").URL()
+	address := c.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("portforward").URL()
 	transport, upgrader, err := spdy.RoundTripperFor(c.config)
 	if err != nil {
 		return nil, fmt.Errorf("preparing a port-forward: %w", err)

@@ -62,7 +62,7 @@ func (c *cluster) checkNamespace(ctx context.Context, name string) error {
 	if name == "" {
 		return nil
 	}
-	if _, err := c.core.Namespaces().Get(ctx, name, metav1.GetOptions{}); apierrors.IsNotFound(err) {
+	if _, err := c.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{}); apierrors.IsNotFound(err) {
 		return fmt.Errorf("namespace %s does not exist; check -n, or use -A", name)
 	}
 	return nil
@@ -72,20 +72,20 @@ func (c *cluster) findMembers(ctx context.Context, namespace string, w workload)
 	m = members{w, namespace, sets.New[string](), sets.New[string](), sets.New[string]()}
 	switch w.resource {
 	case claims:
-		_, err = c.core.PersistentVolumeClaims(namespace).Get(ctx, w.name, metav1.GetOptions{})
+		_, err = c.CoreV1().PersistentVolumeClaims(namespace).Get(ctx, w.name, metav1.GetOptions{})
 		m.claims.Insert(w.name)
 	case statefulSets:
-		_, err = c.apps.StatefulSets(namespace).Get(ctx, w.name, metav1.GetOptions{})
+		_, err = c.AppsV1().StatefulSets(namespace).Get(ctx, w.name, metav1.GetOptions{})
 	case deployments:
 		var d *appsv1.Deployment
-		if d, err = c.apps.Deployments(namespace).Get(ctx, w.name, metav1.GetOptions{}); err == nil {
+		if d, err = c.AppsV1().Deployments(namespace).Get(ctx, w.name, metav1.GetOptions{}); err == nil {
 			m.addClaimsOf(&v1.Pod{Spec: d.Spec.Template.Spec})
 		}
 	}
 	if err != nil {
 		return m, fmt.Errorf("reading %s in namespace %s: %w", w, namespace, err)
 	}
-	list, err := c.core.Pods(namespace).List(ctx, metav1.ListOptions{})
+	list, err := c.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return m, fmt.Errorf("listing the pods of %s: %w", w, err)
 	}
