@@ -18,6 +18,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/initcmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/inject"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
+	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 )
 
 func main() {
@@ -35,7 +36,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
-	root.AddCommand(initcmd.New(), inject.New(app.CheckArgs), statuscmd.New(), confirmoff.NewCommand(), fencetest.NewCommand(), &cobra.Command{
+	root.AddCommand(initcmd.New(), initcmd.NewCheckPower(powerfence.CheckFileForImage), inject.New(app.CheckArgs), statuscmd.New(), confirmoff.NewCommand(), fencetest.NewCommand(), &cobra.Command{
 		Use: "version", Short: "Print the plugin's version", Args: cobra.NoArgs,
 		Run: func(cmd *cobra.Command, _ []string) { cmd.Println(version.Get()) },
 	})

@@ -39,3 +39,35 @@ func TestCommandLines(t *testing.T) {
 		}
 	}
 }
+
+func TestPowerFileIsCheckedWithoutItsAgents(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	// A program on this machine must not stand in for the image's built-in agent.
+	if err := os.WriteFile(filepath.Join(dir, "redfish"), nil, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for agent, wantErr := range map[string]string{
+		"redfish, parameters: {ip: bmc, username: u, password: Canary7x}": "",
+		"fence_absent": "",
+		"/agents/mine": "",
+		"redfish, parameters: {ip: bmc, password: Canary7x}": "username",
+		"redfish, parameters: {password: ''}":                "line 2: a parameter is empty",
+		"redfsh":                                             "write a built-in one",
+		"fence_scsi":                                         "does not switch the machine off",
+	} {
+		file := filepath.Join(dir, "power.yaml")
+		if err := os.WriteFile(file, []byte("devices:\n- {node: n1, agent: "+agent+"}"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		wantCode, wantText := 1, wantErr
+		if wantErr == "" {
+			wantCode, wantText = 0, "is valid"
+		}
+		var out strings.Builder
+		code := run(t.Context(), []string{"kubectl-ha_sidecar", "check-power", file}, &out, &out)
+		if code != wantCode || !strings.Contains(out.String(), wantText) || strings.Contains(out.String(), "Canary7x") {
+			t.Errorf("%s: %d, %q; want %d, %q", agent, code, &out, wantCode, wantText)
+		}
+	}
+}

@@ -16,12 +16,12 @@ import (
 
 // findPlatform returns the built-in agent of that name, or nil. A program of that name comes first, because power
 // files are older than the built-in agents.
-func findPlatform(name string) *agentspec.Platform {
+func findPlatform(name string, forImage bool) *agentspec.Platform {
 	platform, known := agentspec.Lookup(strings.ToLower(name))
 	if !known {
 		return nil
 	}
-	if path, err := lookPath(name); err == nil && !isAWSCommand(path) {
+	if path, err := lookPath(name); err == nil && !forImage && !isAWSCommand(path) {
 		return nil
 	}
 	return &platform

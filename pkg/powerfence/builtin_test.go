@@ -59,7 +59,7 @@ func TestBuiltInAWSAgentSparesLocalDisksWhateverTheProviderID(t *testing.T) {
 }
 
 func TestAmazonsCommandIsNotTakenForAnAgent(t *testing.T) {
-	if installAgents(t, "aws", "aws_completer"); findPlatform("aws") == nil {
+	if installAgents(t, "aws", "aws_completer"); findPlatform("aws", false) == nil {
 		t.Error("the command would be run")
 	}
 }

@@ -35,7 +35,7 @@ func lookPath(name string) (string, error) {
 }
 
 // findAgent returns the path of an agent whose "off" is a proof.
-func findAgent(name string) (string, error) {
+func findAgent(name string, forImage bool) (string, error) {
 	path, err := lookPath(name)
 	target, _ := filepath.EvalSymlinks(path) // empty if there is none
 	for _, base := range []string{filepath.Base(name), filepath.Base(target)} {
@@ -50,8 +50,12 @@ func findAgent(name string) (string, error) {
 			return "", fmt.Errorf("agent %s does not switch the machine off; use an agent for its power", base)
 		}
 	}
-	if err != nil {
-		return "", fmt.Errorf("the agent is not installed, or not executable; write a built-in one (%s), use the image with the fence agents (cluster.power.image in the chart), or mount your script",
+	namesProgram := strings.HasPrefix(name, "fence_") || strings.HasPrefix(name, "/")
+	if forImage && namesProgram {
+		return name, nil
+	}
+	if err != nil || forImage {
+		return "", fmt.Errorf("the agent is not installed, or not executable; write a built-in one (%s), use the image with the fence agents (cluster.power.image in the chart), or mount your script and give its absolute path",
 			strings.Join(agentspec.Names(), ", "))
 	}
 	return path, nil

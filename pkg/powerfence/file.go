@@ -34,6 +34,8 @@ type file struct {
 	delay time.Duration
 	// maxOffsPerHour is 0 unless the file has it.
 	maxOffsPerHour int
+	// forImage is true if the agents will run in another place, so that the programs of this machine do not count.
+	forImage bool
 
 	byName    map[string][]device
 	templates []template
@@ -42,6 +44,16 @@ type file struct {
 // CheckFile returns why a Controller would refuse the file.
 func CheckFile(path string) error {
 	_, err := readFile(path)
+	return err
+}
+
+// CheckFileForImage is CheckFile for a machine without the agents. It assumes that each fence_* agent, and each
+// program with an absolute path, is installed where the file will be used.
+func CheckFileForImage(path string) error {
+	content, err := readContent(path)
+	if err == nil {
+		_, err = (&file{forImage: true}).parse(content)
+	}
 	return err
 }
 
@@ -77,7 +89,9 @@ func readContent(path string) ([]byte, error) {
 	return content, err
 }
 
-func parseFile(content []byte) (*file, error) {
+func parseFile(content []byte) (*file, error) { return new(file).parse(content) }
+
+func (f *file) parse(content []byte) (*file, error) {
 	root, err := parseDocument(content)
 	if err != nil {
 		return nil, err
@@ -89,7 +103,7 @@ func parseFile(content []byte) (*file, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &file{content: content, byName: map[string][]device{}}
+	f.content, f.byName = content, map[string][]device{}
 	if err := f.parseSettings(top); err != nil {
 		return nil, err
 	}
@@ -133,7 +147,7 @@ func (f *file) addEntry(entry *yaml.Node, owners map[string]string) error {
 	if (fields["node"] == nil) == (fields["providerID"] == nil) {
 		return errorAt(entry, "an entry needs either node or providerID")
 	}
-	d, err := parseDevice(entry, fields)
+	d, err := parseDevice(entry, fields, f.forImage)
 	if err != nil {
 		return err
 	}
@@ -160,14 +174,14 @@ func (f *file) addEntry(entry *yaml.Node, owners map[string]string) error {
 	return nil
 }
 
-func parseDevice(entry *yaml.Node, fields map[string]*yaml.Node) (d device, err error) {
+func parseDevice(entry *yaml.Node, fields map[string]*yaml.Node, forImage bool) (d device, err error) {
 	if fields["agent"] == nil {
 		return d, errorAt(entry, "an entry needs an agent, such as redfish or fence_ipmilan")
 	}
 	name, timeout := strings.TrimSpace(fields["agent"].Value), defaultTimeout
-	if d.platform = findPlatform(name); d.isBuiltIn() {
+	if d.platform = findPlatform(name, forImage); d.isBuiltIn() {
 		d.agent, timeout = d.platform.Name, d.platform.Timeout
-	} else if d.agent, err = findAgent(name); err != nil {
+	} else if d.agent, err = findAgent(name, forImage); err != nil {
 		return d, errorAt(fields["agent"], "%w", err)
 	}
 	if d.outlet, err = parseBool(fields, "outlet", outletAgents.MatchString(d.String())); err != nil {

@@ -90,6 +90,21 @@ func New() *cobra.Command {
 	return cmd
 }
 
+// NewCheckPower returns the command that checks a power file once the user has completed it.
+func NewCheckPower(check func(path string) error) *cobra.Command {
+	return &cobra.Command{
+		Use:   "check-power FILE",
+		Short: "Check a power file, without contacting a cluster or a device",
+		Args:  cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := check(args[0]); err != nil {
+				return statuscmd.WithCode(exitFailed, err)
+			}
+			return show(cmd.OutOrStdout(), "The power file is valid. No address or password was tried.\nIf it names a fence_* agent or a script, ha-sidecar's container must have that program.\n")
+		},
+	}
+}
+
 func (o *options) check() error {
 	o.image = strings.TrimSpace(o.image)
 	o.agent, o.output = strings.ToLower(strings.TrimSpace(o.agent)), strings.ToLower(strings.TrimSpace(o.output))

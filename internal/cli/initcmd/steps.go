@@ -79,7 +79,10 @@ func (p *planner) powerStep() step {
 		text += " Create the IAM role that " + valuesFile + " describes."
 	}
 	return step{
-		text + " Create the Secret, and uncomment the line power in " + valuesFile + ".",
-		[]string{"kubectl -n " + p.namespace + " create secret generic power " + shellWord("--from-file="+p.pathOf(powerFile)) + " --dry-run=client -o yaml | kubectl apply --server-side -f -"},
+		text + " Check the file, create the Secret, and uncomment the line power in " + valuesFile + ".",
+		[]string{
+			"kubectl ha-sidecar check-power " + shellWord(p.pathOf(powerFile)),
+			"kubectl -n " + p.namespace + " create secret generic power " + shellWord("--from-file="+p.pathOf(powerFile)) + " --dry-run=client -o yaml | kubectl apply --server-side -f -",
+		},
 	}
 }

@@ -126,7 +126,7 @@ func TestChartValuesNamedExist(t *testing.T) {
 // parsePluginCommand checks a command line without running it.
 func parsePluginCommand(line string) error {
 	plugin := &cobra.Command{Use: "plugin"}
-	plugin.AddCommand(initcmd.New(), inject.New(nil), statuscmd.New(), confirmoff.NewCommand(), fencetest.NewCommand())
+	plugin.AddCommand(initcmd.New(), initcmd.NewCheckPower(nil), inject.New(nil), statuscmd.New(), confirmoff.NewCommand(), fencetest.NewCommand())
 	cmd, args, err := plugin.Find(strings.Fields(line))
 	if err != nil {
 		return err
