@@ -254,7 +254,8 @@ func (o *options) print(w io.Writer, like printer, s status.Status, about subjec
 	if o.encodes() {
 		return encode(w, s, o.output)
 	}
-	return screen{newPrinter(w, like.color, like.width), about, o.clock.Now(), o.output == "wide"}.show(s)
+	_, err := io.WriteString(w, screen{printer: like, about: about, now: o.clock.Now(), wide: o.output == "wide"}.render(s))
+	return err
 }
 
 func (o *options) checkFlags() error {
@@ -344,7 +345,7 @@ func (o *options) printerFor(w io.Writer) printer {
 	}
 	showsColor := takesSequences(w) && os.Getenv("NO_COLOR") == ""
 	if o.color == "auto" {
-		return newPrinter(w, showsColor, width)
+		return printer{color: showsColor, width: width}
 	}
-	return newPrinter(w, o.color == "always", width)
+	return printer{color: o.color == "always", width: width}
 }

@@ -95,7 +95,7 @@ func TestSilentInstallationMakesItsPodsUnknown(t *testing.T) {
 	f := newFixture(t)
 	f.install(clusterReport(aPod("shop/db-0", "worker-1", none, none, "data-db-0")))
 	f.listen(f.install(sidecarReport()).leader, 8080, answerWith(503, "the controllers are not created yet"))
-	run(t, "status pod/db-0").want(t, exitNoAnswer, "hung: unknown", "Unreachable What: rbd-csi-ceph-com: asking pod", "!NotWatched", "!would stay")
+	run(t, "status pod/db-0").want(t, exitNoAnswer, "were lost: unknown, also after a hang", "Unreachable What: rbd-csi-ceph-com: asking pod", "!NotWatched", "!would stay")
 }
 
 func TestProblemOfAnObjectIsShownOnce(t *testing.T) {

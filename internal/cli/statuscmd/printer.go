@@ -2,7 +2,6 @@ package statuscmd
 
 import (
 	"fmt"
-	"io"
 	"regexp"
 	"strconv"
 	"strings"
@@ -36,10 +35,6 @@ type printer struct {
 	width int
 }
 
-func newPrinter(w io.Writer, color bool, width int) printer {
-	return printer{tabwriter.NewWriter(w, 0, 0, 2, ' ', 0), color, width}
-}
-
 // markupf is Sprintf that escapes every argument but markup. The format's only verb is %s.
 func markupf(format string, args ...any) markup {
 	texts := make([]any, len(args))
@@ -55,13 +50,17 @@ func markupf(format string, args ...any) markup {
 
 // line prints a line, in which the format's tabs separate columns.
 func (p printer) line(format string, args ...any) {
-	_, _ = fmt.Fprintln(p.columns, markupf(format, args...)) // Flush reports it
+	_, _ = fmt.Fprintln(p.columns, markupf(format, args...)) // It writes to memory.
 }
 
 // field prints a label, and a value that begins in the given column on each of its lines.
 func (p printer) field(column int, label, format string, args ...any) {
+	p.line("%s", markup(p.wrap(column, label, markupf(format, args...))))
+}
+
+func (p printer) wrap(column int, label string, value markup) string {
 	line, used := fmt.Sprintf("%-*s", column-1, label), column-1
-	for word := range strings.FieldsSeq(string(markupf(format, args...))) {
+	for word := range strings.FieldsSeq(string(value)) {
 		length := 1 + utf8.RuneCountInString(styleSequence.ReplaceAllString(word, ""))
 		overflows := p.width > 0 && used+length > p.width
 		if overflows && used >= column {
@@ -69,7 +68,7 @@ func (p printer) field(column int, label, format string, args ...any) {
 		}
 		line, used = line+" "+word, used+length
 	}
-	p.line("%s", markup(line))
+	return line
 }
 
 func (p printer) paint(s style, text string) markup {

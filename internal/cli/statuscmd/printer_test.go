@@ -41,6 +41,7 @@ func reportOf(text string) status.Report {
 	in.Moves = []status.Move{{Node: text, Pods: []string{name}, Volumes: []string{text}, Step: status.Step(text), Reason: text, Message: text}}
 	in.PastMoves = []status.PastMove{{Failure: status.Failure(text), Way: status.Way(text), From: text, To: text, Claims: []string{name}}}
 	in.Problems = []status.Problem{{Code: text, Message: text, Remedy: text}}
+	in.Outages = []status.Outage{{Namespace: "shop", Name: text, Node: text, Reason: text, Message: text, LastError: "!" + text, Remedy: text, Command: text}}
 	return r
 }
 

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"text/tabwriter"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/duration"
-	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -20,6 +20,11 @@ const (
 	namesShown = 3
 	minWidth   = 60
 	maxWidth   = 100
+	// outageLines is the height of the screen while one pod is down. Causes are shortened to fit, and remedies are not.
+	outageLines   = 12
+	maxCauseLines = 5
+	// recentFor is how long a finished move is shown before the forecast.
+	recentFor = time.Hour
 )
 
 // The columns in which values begin.
@@ -35,52 +40,51 @@ type screen struct {
 	about subject
 	now   time.Time
 	wide  bool
+	// causeLines is how many lines an explanation or an error may take; 0 for any number.
+	causeLines int
+	// breakersClosed is true if no installation has an open or a half-open circuit breaker.
+	breakersClosed bool
 }
 
-// show leaves out what an outage makes needless, unless the screen is wide.
-func (sc screen) show(s status.Status) error {
+// render returns the screen's text. While a pod is down, only a wide screen shows more than the outage.
+func (sc screen) render(s status.Status) string {
+	if len(s.Down) == 0 || sc.wide {
+		return sc.draw(screen.showAll, s)
+	}
+	for sc.causeLines = maxCauseLines; ; sc.causeLines-- {
+		text := sc.draw(screen.showOutages, s)
+		if sc.causeLines == 1 || strings.Count(text, "\n") <= outageLines*len(s.Down) {
+			return text
+		}
+	}
+}
+
+func (sc screen) draw(show func(screen, status.Status), s status.Status) string {
+	var text strings.Builder
+	sc.columns = tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+	show(sc, s)
+	_ = sc.columns.Flush() // A Builder never fails.
+	return strings.TrimPrefix(text.String(), "\n")
+}
+
+func (sc screen) showAll(s status.Status) {
 	sc.showDown(s)
+	var moves []status.Move
+	var waits []status.Wait
+	var past []status.PastMove
+	for _, in := range s.Instances {
+		moves, waits, past = append(moves, in.Moves...), append(waits, in.Waits...), append(past, in.PastMoves...)
+	}
+	if slices.ContainsFunc(past, func(m status.PastMove) bool { return sc.now.Sub(m.Ended) < recentFor }) {
+		sc.showPastMoves(past)
+		past = nil
+	}
+	for _, in := range s.Instances {
+		sc.showInstance(in)
+	}
+	sc.breakersClosed = !slices.ContainsFunc(s.Instances, func(in status.Instance) bool { return strings.HasSuffix(in.Breaker.State, "open") })
 	switch {
 	case len(s.Instances) == 0:
-	case isCalm(s) && allSurveyed(s) && !sc.wide:
-		sc.showFooter(s.Instances)
-	default:
-		sc.showDetails(s)
-	}
-	return sc.columns.Flush()
-}
-
-// showFooter ends a calm screen. It only names the problems, some of which the outage itself causes.
-func (sc screen) showFooter(instances []status.Instance) {
-	codes := sets.New[string]()
-	for _, in := range instances {
-		for _, p := range in.Problems {
-			if !p.Warning {
-				codes.Insert(p.Code)
-			}
-		}
-	}
-	if len(codes) == 0 {
-		sc.line("\nAdd -o wide for the forecast, the nodes and the set-up.")
-		return
-	}
-	sc.line("\nAdd -o wide for the forecast, and for other problems: %s", sc.paint(red, sc.names(sets.List(codes))))
-}
-
-func (sc screen) showDetails(s status.Status) {
-	var moves []status.Move
-	var past []status.PastMove
-	for i, in := range s.Instances {
-		if i+len(s.Down)+s.DownElsewhere > 0 {
-			sc.line("")
-		}
-		sc.showInstance(in)
-		moves, past = append(moves, in.Moves...), append(past, in.PastMoves...)
-	}
-	switch {
-	case hasFailure(s) && !sc.wide:
-		sc.line("\nAdd -o wide for the forecast.")
-		moves = slices.DeleteFunc(moves, func(m status.Move) bool { return repeatsOutages(m, s.Down) })
 	case len(s.Pods) == 0 && !allSurveyed(s):
 		sc.heading("It is not known which pods are protected")
 	case sc.about.pod != "":
@@ -89,9 +93,9 @@ func (sc screen) showDetails(s status.Status) {
 		sc.showProtection(s)
 	}
 	sc.showMoves(moves)
-	sc.showWaits(s.Instances)
+	sc.showWaits(waits)
 	sc.showPastMoves(past)
-	sc.showProblems(s.Instances)
+	sc.showProblems(problemsOf(s.Instances))
 }
 
 func (sc screen) heading(text string) { sc.line("\n%s", sc.paint(bold, text)) }
@@ -115,7 +119,7 @@ func (sc screen) showInstance(in status.Instance) {
 	if in.Namespace != "" {
 		title += ", in namespace " + in.Namespace
 	}
-	sc.line("%s", sc.paint(bold, title))
+	sc.heading(title)
 	var idle markup
 	if !in.Acting {
 		idle = ", " + sc.paint(red, "not acting")
@@ -207,9 +211,8 @@ func (sc screen) showNodes(nodes []status.Node) {
 	}
 }
 
-// showProblems lists errors first, and once what several installations report.
-func (sc screen) showProblems(instances []status.Instance) {
-	var problems []status.Problem
+// problemsOf lists once what several installations report.
+func problemsOf(instances []status.Instance) (problems []status.Problem) {
 	for _, in := range instances {
 		for _, p := range in.Problems {
 			if len(instances) > 1 && !strings.HasSuffix(p.Code, "Annotation") {
@@ -220,6 +223,11 @@ func (sc screen) showProblems(instances []status.Instance) {
 			}
 		}
 	}
+	return problems
+}
+
+// showProblems lists errors first.
+func (sc screen) showProblems(problems []status.Problem) {
 	if len(problems) == 0 {
 		return
 	}
@@ -268,8 +276,4 @@ func (sc screen) age(t time.Time) string {
 		return "an unknown time"
 	}
 	return duration.HumanDuration(max(sc.now.Sub(t), 0))
-}
-
-func (sc screen) timeUntil(t time.Time) string {
-	return duration.HumanDuration(max(t.Sub(sc.now), time.Second))
 }

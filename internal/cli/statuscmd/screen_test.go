@@ -152,6 +152,16 @@ func failoverThatGoesWell() []status.Report {
 	return reports
 }
 
+// afterTheDrill has a closed circuit breaker whose limit the drill's node has used up.
+func afterTheDrill() []status.Report {
+	const why = "one more failing node would open the circuit breaker: 1 of 4 are failing already (worker-1), and that is the limit (--max-failing-nodes=20%)"
+	r := clusterReport(aPod("shop/drill-0", "worker-2", blocked(move.BreakerOpen, why), blocked(move.BreakerOpen, "if node worker-2 died now: "+why)))
+	r.Pods[0].Stopped, r.Pods[0].PowerLoss = blocked(move.BreakerOpen, "if the machine of node worker-2 were stopped now: "+why), r.Pods[0].DeadNode
+	r.Instance.Breaker = status.Breaker{State: "closed", Nodes: 4, Limit: 1, Failing: []string{"worker-1"}}
+	r.Instance.PastMoves = []status.PastMove{pastMove(time.Minute, 9*time.Second, "shop/drill-0", status.DeadNode, status.MachineOff, "worker-1", "worker-2")}
+	return []status.Report{r}
+}
+
 func TestGoldenOutput(t *testing.T) {
 	for _, c := range []struct {
 		file, line string
@@ -163,6 +173,9 @@ func TestGoldenOutput(t *testing.T) {
 		{"massfailure", "status -A", massFailure(), exitUnprotected},
 		{"blocked", "status", blockedMoves(), exitUnprotected},
 		{"down", "status pod/db-0", podThatIsDown(), exitUnprotected},
+		{"attacher", "status", attacherThatHangs(), exitUnprotected},
+		{"breaker", "status -A", podsBehindTheBreaker(), exitUnprotected},
+		{"drill", "status pod/drill-0", afterTheDrill(), exitUnprotected},
 		{"calm", "status", failoverThatGoesWell(), exitUnprotected},
 		{"pod", "status pod/db-0", podWithHistory(), exitUnprotected},
 		{"node", "status node/worker-5", nodeOfTwoInstallations(), exitUnprotected},
@@ -263,5 +276,5 @@ func TestLongListsAreShortenedUnlessWide(t *testing.T) {
 	if n := strings.Count(short.stdout, "more: add -o wide"); n != 5 {
 		t.Errorf("%d lists are shortened, want 5", n)
 	}
-	run(t, "status -o wide").want(t, exitUnprotected, "volume item-6 on all nodes", "claim shop/item-6", "OptedOut (lost path, hang): 1 pod", "!more")
+	run(t, "status -o wide").want(t, exitUnprotected, "volume item-6 (all nodes)", "claim shop/item-6", "OptedOut (lost path, hang): 1 pod", "!more")
 }

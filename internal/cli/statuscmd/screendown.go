@@ -3,64 +3,97 @@ package statuscmd
 import (
 	"cmp"
 	"slices"
+	"strings"
+	"time"
 
+	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// isCalm reports whether pods are down, and all of them are expected back without a person.
-func isCalm(s status.Status) bool {
-	return len(s.Down) > 0 && !slices.ContainsFunc(s.Down, func(o status.Outage) bool { return o.Next == "" })
+// urgentProblems can explain an outage, or put data at risk during one. The most urgent comes first.
+var urgentProblems = []string{
+	status.NoLeader, status.Unreachable, status.NoEndpoint, status.TooOld, status.LeaseBlocked, status.DriverNotReady,
+	status.AttacherDown, status.WebhookDown, status.AddonsDown, status.MissingPermission, status.PowerTestUnfinished, status.DownUnread,
+	status.PowerWrongMachine, status.PowerTestFailed, status.FenceTestFailed, status.FenceAddressAssumed,
+	status.KeepOffNotInForce, status.FenceHitsCephDaemons, status.MoveLosesWrites,
 }
 
-// hasFailure reports whether a node or a volume fails under a pod. A forecast is then beside the point.
-func hasFailure(s status.Status) bool {
-	return slices.ContainsFunc(s.Down, func(o status.Outage) bool { return o.Failure != status.Stuck })
-}
+// mayNeedUser reports whether an outage is not known to end by itself.
+func mayNeedUser(o status.Outage) bool { return o.Next == "" || o.Blocked }
 
-// groupDown joins the pods of one failure that are at the same step, and go on by themselves.
-func groupDown(down []status.Outage) (groups [][]status.Outage) {
-	type state struct{ node, reason, next string }
-	index := map[state]int{}
-	for _, o := range down {
-		key := state{o.Node, o.Reason, o.Next}
-		if i, known := index[key]; known && o.Next != "" {
-			groups[i] = append(groups[i], o)
-			continue
+// showOutages is the whole screen while a pod is down. It explains the most urgent problem, and names the others.
+func (sc screen) showOutages(s status.Status) {
+	sc.showDown(s)
+	first, rank, codes := status.Problem{}, len(urgentProblems), sets.New[string]()
+	for _, p := range problemsOf(s.Instances) {
+		i := slices.Index(urgentProblems, p.Code)
+		if i >= 0 && i < rank {
+			first, rank = p, i
 		}
-		index[key], groups = len(groups), append(groups, []status.Outage{o})
+		if i >= 0 || !p.Warning {
+			codes.Insert(p.Code)
+		}
 	}
-	return groups
+	sc.showCause("  Problem:", move.Join(": ", first.Code, first.Message))
+	if sc.causeLines > 1 && slices.ContainsFunc(s.Down, mayNeedUser) {
+		sc.detail("Remedy:", first.Remedy)
+	}
+	if others := sets.List(codes.Delete(first.Code)); len(others) > 0 {
+		sc.field(len("Add "), "Add", "-o wide for all details, and for other problems: %s", sc.paint(red, strings.Join(others, ", ")))
+	} else {
+		sc.line("Add -o wide for all details, and for the forecast.")
+	}
 }
 
 func (sc screen) showDown(s status.Status) {
-	if title := sc.paint(bold, "Down now: "+count(len(s.Down), "pod")); isCalm(s) && s.DownElsewhere > 0 {
-		sc.line("%s. No action is needed in this namespace.", title)
-	} else if isCalm(s) {
-		sc.line("%s. No action is needed.", title)
-	} else if len(s.Down) > 0 {
+	switch title := sc.paint(bold, "Down now: "+count(len(s.Down), "pod")); {
+	case len(s.Down) == 0:
+	case slices.ContainsFunc(s.Down, mayNeedUser):
 		sc.line("%s", title)
+	case s.DownElsewhere > 0:
+		sc.line("%s. No action is needed in this namespace.", title)
+	default:
+		sc.line("%s. No action is needed.", title)
 	}
-	groups := groupDown(s.Down)
-	for _, group := range firstRows(sc, groups) {
-		sc.showOutage(group)
-	}
-	sc.showOmitted(2, len(groups))
+	paging := slices.DeleteFunc(slices.Clone(s.Down), func(o status.Outage) bool { return !o.Pages })
+	others := slices.DeleteFunc(slices.Clone(s.Down), func(o status.Outage) bool { return o.Pages })
+	sc.showMerged(slices.Concat(paging, others))
 	if s.DownElsewhere > 0 {
 		sc.line("%s", sc.paint(red, "Down in other namespaces (add -A): "+count(s.DownElsewhere, "pod")))
 	}
 }
 
-// showOutage explains a group by its oldest pod.
-func (sc screen) showOutage(group []status.Outage) {
-	var names []string
-	for _, o := range group {
-		names = append(names, o.Namespace+"/"+o.Name)
+// showMerged prints each answer once. Unless the screen is wide, equal answers may differ in the names of pod and node.
+func (sc screen) showMerged(outages []status.Outage) {
+	var answers []string
+	groups := map[string][]status.Outage{}
+	for _, o := range outages {
+		why, advice := o.Message, o.Remedy+o.Command
+		if !sc.wide {
+			why = strings.ReplaceAll(why, podName(o), "")
+			advice = strings.NewReplacer(o.Name, "", o.Namespace, "", o.Node, "").Replace(advice)
+		}
+		if !sc.wide && !mayNeedUser(o) {
+			why = o.Node // The details of a move that goes well do not matter.
+		}
+		answer := strings.Join([]string{string(o.Failure), stepOf(o), why, o.LastError, o.Next, advice}, "\n")
+		if groups[answer] == nil {
+			answers = append(answers, answer)
+		}
+		groups[answer] = append(groups[answer], o)
 	}
-	o, color := group[0], red
-	if o.Next != "" {
-		color = yellow
+	for _, answer := range firstRows(sc, answers) {
+		sc.showOutage(groups[answer])
 	}
-	sc.line("  %s for %s (%s, %s)", sc.paint(color, sc.names(names)), sc.age(o.Since), cmp.Or(failures[o.Failure], string(o.Failure)), o.Node)
+	sc.showOmitted(2, len(answers))
+}
+
+func podName(o status.Outage) string { return move.Join("/", o.Namespace, o.Name) }
+
+func stepOf(o status.Outage) string {
 	step := string(o.Step)
 	if o.Blocked && o.Step != status.Refused {
 		step += ", blocked"
@@ -68,11 +101,35 @@ func (sc screen) showOutage(group []status.Outage) {
 	if o.Reason != "" && o.Reason != string(o.Step) {
 		step += " (" + o.Reason + ")"
 	}
-	sc.detail("Step:", step)
-	sc.detail("Why:", o.Message)
-	sc.detail("Error:", o.LastError)
+	return step
+}
+
+// showOutage explains a group by its first pod.
+func (sc screen) showOutage(group []status.Outage) {
+	var names []string
+	o, color, nodes := group[0], yellow, sets.New[string]()
+	for _, member := range group {
+		names = append(names, podName(member))
+		nodes.Insert(member.Node)
+		if member.Remedy != group[0].Remedy || member.Command != o.Command {
+			o.Remedy = "for each pod, as for " + podName(o) + ": " + group[0].Remedy
+		}
+	}
+	if mayNeedUser(o) {
+		color = red
+	}
+	title := sc.paint(color, sc.names(names))
+	if !o.Since.IsZero() {
+		title += markupf(" for %s", sc.age(o.Since))
+	}
+	failure := move.Join(", ", cmp.Or(failures[o.Failure], string(o.Failure)), sc.names(sets.List(nodes)))
+	sc.field(2, "", "%s (%s): %s", title, failure, stepOf(o))
+	sc.showCause("    Why:", o.Message)
+	if !strings.Contains(o.Message, o.LastError) {
+		sc.showCause("    Error:", o.LastError)
+	}
 	if o.Next != "" {
-		sc.detail("Next:", o.Next+", within "+sc.timeUntil(o.NextBy))
+		sc.detail("Next:", o.Next+", within "+duration.HumanDuration(max(o.NextBy.Sub(sc.now), time.Second)))
 	}
 	sc.detail("Remedy:", o.Remedy)
 	if o.Command != "" {
@@ -80,11 +137,23 @@ func (sc screen) showOutage(group []status.Outage) {
 	}
 }
 
-func (sc screen) showWaits(instances []status.Instance) {
-	var waits []status.Wait
-	for _, in := range instances {
-		waits = slices.Concat(waits, in.Waits)
+// showCause leaves out the middle of a text that is too long, because a wrapped error ends with its deepest cause.
+func (sc screen) showCause(label, text string) {
+	whole := []rune(plain(text))
+	for keep := min(len(whole), sc.causeLines*(sc.width-detailColumn)); keep > 0; keep-- {
+		if keep < len(whole) {
+			text = string(whole[:keep/2]) + " [...] " + string(whole[len(whole)-keep/2:])
+		}
+		if strings.Count(sc.wrap(detailColumn, label, markup(plain(text))), "\n") < sc.causeLines {
+			break
+		}
 	}
+	if text != "" {
+		sc.field(detailColumn, label, "%s", text)
+	}
+}
+
+func (sc screen) showWaits(waits []status.Wait) {
 	if len(waits) == 0 {
 		return
 	}

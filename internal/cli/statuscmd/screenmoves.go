@@ -9,58 +9,20 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
+// showMoves prints moves in the form of outages.
 func (sc screen) showMoves(moves []status.Move) {
-	sc.showMovesUnder("Volumes that fail now, and whose pods are not moved", slices.DeleteFunc(slices.Clone(moves), func(m status.Move) bool { return m.Step != status.Refused }))
-	sc.showMovesUnder("Moves in progress", slices.DeleteFunc(slices.Clone(moves), func(m status.Move) bool { return m.Step == status.Refused }))
-}
-
-// repeatsOutages reports whether all pods of a move are shown as down.
-func repeatsOutages(m status.Move, down []status.Outage) bool {
-	isUp := func(pod string) bool {
-		return !slices.ContainsFunc(down, func(o status.Outage) bool { return o.Namespace+"/"+o.Name == pod })
-	}
-	return len(m.Pods) > 0 && !slices.ContainsFunc(m.Pods, isUp)
-}
-
-// showMovesUnder joins the moves that have one step and explanation, as those of a mass failure do.
-func (sc screen) showMovesUnder(heading string, moves []status.Move) {
 	if len(moves) == 0 {
 		return
 	}
-	type state struct {
-		step        status.Step
-		reason, why string
-	}
-	var states []state
-	subjects, first := map[state][]string{}, map[state]status.Move{}
-	differs := map[state]bool{} // a remedy may name its node
+	var entries []status.Outage
 	for _, m := range moves {
-		key := state{m.Step, m.Reason, cmp.Or(m.Why, m.Message)} // an older leader gives only the message
-		if subjects[key] == nil {
-			states, first[key] = append(states, key), m // a report has its oldest move first
-		}
-		differs[key] = differs[key] || m.Remedy != first[key].Remedy
-		subjects[key] = append(subjects[key], cmp.Or(sc.names(m.Pods), "volume "+sc.names(m.Volumes))+" on "+cmp.Or(m.Node, "all nodes"))
+		entries = append(entries, status.Outage{
+			Name: cmp.Or(sc.names(m.Pods), "volume "+sc.names(m.Volumes)), Node: cmp.Or(m.Node, "all nodes"),
+			Since: m.Since, Step: m.Step, Reason: m.Reason, Message: cmp.Or(m.Why, m.Message), Remedy: m.Remedy,
+		})
 	}
-	sc.heading(heading)
-	for _, s := range firstRows(sc, states) {
-		title, label := sc.paint(yellow, string(s.step)), "Error:"
-		if s.reason != "" {
-			title, label = markupf("%s (%s)", title, s.reason), "Why:"
-		}
-		if since := first[s].Since; !since.IsZero() {
-			title = markupf("%s, decided %s ago", title, sc.age(since))
-		}
-		sc.line("  %s", title)
-		sc.detail("Pods:", sc.names(subjects[s]))
-		sc.detail(label, s.why)
-		if differs[s] {
-			sc.detail("Remedy:", "for each node, as for "+first[s].Node+": "+first[s].Remedy)
-		} else {
-			sc.detail("Remedy:", first[s].Remedy)
-		}
-	}
-	sc.showOmitted(2, len(states))
+	sc.heading("Moves in progress or refused")
+	sc.showMerged(entries)
 }
 
 // downtime runs from the failure until the successor was Ready, which is far longer than the move itself.
@@ -96,12 +58,15 @@ func (sc screen) showTimeline(m status.PastMove) {
 		name string
 		at   time.Time
 	}
-	first := "Last heartbeat"
+	first, fenced := "Last heartbeat", "Fenced"
+	if m.Way == status.MachineOff {
+		fenced = "Known to be off"
+	}
 	if m.Failure == status.LostPath {
 		first = "First sign"
 	}
 	steps := slices.DeleteFunc([]step{
-		{first, m.Failed}, {"Confirmed", cmp.Or(m.Confirmed, m.Began)}, {"Fenced", m.Fenced},
+		{first, m.Failed}, {"Confirmed", cmp.Or(m.Confirmed, m.Began)}, {fenced, m.Fenced},
 		{"Recreated", m.Recreated}, {"Attached", m.Attached}, {"Ready", m.Recovered},
 	}, func(s step) bool { return s.at.IsZero() })
 	// Kubernetes keeps whole seconds, and a Deployment creates a successor before the fence.

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -114,7 +116,7 @@ func (sc screen) summarize(pod status.Pod, o status.Outcome) markup {
 	case isLeftOut(pod):
 		return sc.paint(normal, "would stay ("+o.Reason+")")
 	case !o.Protected() && !o.Observed:
-		return sc.paint(red, "would stay ("+o.Reason+")")
+		return sc.paint(red, "would stay ("+sc.obstacle(o.Reason)+")")
 	}
 	color, text := green, "would move"
 	if o.Observed {
@@ -124,6 +126,14 @@ func (sc screen) summarize(pod status.Pod, o status.Outcome) markup {
 		text += " later"
 	}
 	return sc.paint(color, text+" ("+cmp.Or(ways[o.Way], string(o.Way))+")")
+}
+
+// obstacle words the reason of a forecast, in which only the assumed failure may have opened the circuit breaker.
+func (sc screen) obstacle(reason string) string {
+	if reason == string(move.BreakerOpen) && sc.breakersClosed {
+		return "breaker would open"
+	}
+	return reason
 }
 
 // cause is what the pods of a group have in common. Its color is normal if they are left out on purpose.
@@ -183,7 +193,7 @@ func (sc screen) showBlocked(pods []status.Pod) {
 	}
 	sc.heading("Not protected")
 	for _, g := range firstRows(sc, groups) {
-		sc.line("  %s (%s): %s", sc.paint(g.color, g.reason), strings.Join(g.failures, ", "), count(len(g.pods), "pod"))
+		sc.line("  %s (%s): %s", sc.paint(g.color, sc.obstacle(g.reason)), strings.Join(g.failures, ", "), count(len(g.pods), "pod"))
 		sc.detail("Pods:", screen{}.names(g.pods)) // the table of -o wide has them all
 		if g.differs {
 			sc.detail("Example:", g.example.Message)
@@ -195,6 +205,10 @@ func (sc screen) showBlocked(pods []status.Pod) {
 	sc.showOmitted(2, len(groups))
 }
 
+// premise matches the start of a forecast's message that only repeats its label, such as "if node n1 died now: ".
+var premise = regexp.MustCompile(`^if [^:]* now: `)
+
+// showPod prints each answer once.
 func (sc screen) showPod(s status.Status) {
 	if len(s.Pods) == 0 {
 		sc.heading(fmt.Sprintf("Pod %s/%s is on no node now", sc.about.namespace, sc.about.pod))
@@ -202,14 +216,26 @@ func (sc screen) showPod(s status.Status) {
 	}
 	p := s.Pods[0]
 	sc.heading(fmt.Sprintf("Pod %s/%s on node %s", p.Namespace, p.Name, p.Node))
-	for i, o := range outcomesOf(p) {
-		if o.Result == "" {
+	outcomes := outcomesOf(p)
+	for i := range outcomes {
+		outcomes[i].Message = premise.ReplaceAllString(outcomes[i].Message, "")
+	}
+	for i, o := range outcomes {
+		if o.Result == "" || slices.Contains(outcomes[:i], o) {
 			continue
 		}
-		sc.field(coverageColumn, forecasts[i].label, "%s", sc.summarize(p, o))
-		if i > 0 && o == outcomesOf(p)[i-1] {
-			continue
+		var same []string
+		for j := i + 1; j < len(outcomes); j++ {
+			if outcomes[j] == o {
+				same = append(same, forecasts[j].name)
+			}
 		}
+		label := forecasts[i].label
+		if len(same) == len(outcomes)-1 {
+			label, same = "  After any failure:", nil
+		}
+		answer := move.Join(", also after a ", string(sc.summarize(p, o)), strings.Join(same, " or a "))
+		sc.field(coverageColumn, label, "%s", markup(answer))
 		sc.detail("Why:", o.Message)
 		sc.detail("Remedy:", o.Remedy)
 	}

@@ -119,7 +119,7 @@ func (w *world) lostPathGoesAsPredicted(t *testing.T) {
 	budget := m.dbs["budget"]
 	screen, err := w.Status(ctx, "-o", "wide")
 	rig.Must(t, err)
-	screen.Want(t, 3, "Evicting (DisruptionBudget)", "default/"+budget.pod.Name+" on node-1",
+	screen.Want(t, 3, "Moves in progress", "default/"+budget.pod.Name+" for ", "(node-1): Evicting (DisruptionBudget)",
 		"The disruption budget "+budget.name+" needs 1 healthy pods", "volumes are still being moved off the node")
 	if n := w.metric("ha_sidecar_held_nodes", ""); n != 1 {
 		t.Errorf("the gauge has %v held nodes, want 1", n)

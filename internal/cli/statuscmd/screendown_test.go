@@ -1,0 +1,71 @@
+package statuscmd
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+func attacherThatHangs() []status.Report {
+	r, o := clusterReport(), failingPowerOff
+	o.Reason, o.Message = "DetachUnconfirmed", "the attacher of "+rbd+" has not detached the volume from node worker-5"
+	o.LastError = "detaching volume pvc-93a1d5e8: " + strings.Repeat("rpc error: code = Internal desc = ", 20) + "the array refuses the login"
+	o.Remedy, o.Command = "repair the attacher", "kubectl describe volumeattachment csi-93a1"
+	r.Instance.Outages = []status.Outage{o}
+	r.Instance.Waits = []status.Wait{{Node: o.Node, Reason: o.Reason, LastError: o.LastError, Since: o.Since, Deadline: o.Since}}
+	r.Instance.Problems = []status.Problem{
+		{Code: status.WaitOverdue, Message: o.LastError},
+		{Code: status.MoveLosesWrites, Warning: true},
+		{Code: status.UnknownAnnotation, Warning: true},
+		{Code: status.AttacherDown, Message: "the attacher has no ready pod", Remedy: "check its pods in namespace ceph-csi"},
+	}
+	return []status.Report{r}
+}
+
+// podsBehindTheBreaker wait for its first trial. Only one more pod, which is younger, pages.
+func podsBehindTheBreaker() []status.Report {
+	r := clusterReport()
+	for i := range 3 {
+		node := fmt.Sprint("worker-", i+1)
+		r.Instance.Outages = append(r.Instance.Outages, status.Outage{
+			Namespace: "kafka", Name: fmt.Sprint("broker-", i), Node: node, Failure: status.DeadNode, Since: now.Add(-6 * time.Minute),
+			Step: status.Waiting, Blocked: true, Reason: "BreakerOpen", Message: "too many nodes failed at once (worker-1, worker-2, worker-3)",
+			Next: "one move begins as a trial", NextBy: now.Add(time.Minute),
+			Remedy: "check that the machine of node " + node + " is off, and only then confirm it", Command: "kubectl ha-sidecar confirm-off " + node,
+		})
+	}
+	paging := failingPowerOff
+	paging.Pages = true
+	r.Instance.Outages = append(r.Instance.Outages, paging)
+	return []status.Report{r}
+}
+
+func TestOnePodThatIsDownTakesTwelveLines(t *testing.T) {
+	r := attacherThatHangs()[0]
+	o := &r.Instance.Outages[0]
+	o.Message, o.Next, o.Remedy = strings.Repeat("ü", 900), "a trial", strings.Repeat("check this first; ", 12)+"then go on"
+	r.Instance.Problems[3].Message = strings.Repeat("no ready pod ", 50)
+	r.Instance.Outages = append(r.Instance.Outages, status.Outage{Namespace: "kafka", Name: "broker-0"})
+	newFixture(t).install(r)
+	got := run(t, "status")
+	got.want(t, exitUnprotected, o.Remedy, o.Command, "Next: a trial", "AttacherDown", "MoveLosesWrites", "other namespaces", "!No action")
+	if strings.Count(got.stdout, "\n") > 12 || strings.Count(got.stdout, "refuses the login") != 1 {
+		t.Errorf("want at most 12 lines, and the error once:\n%s", got.stdout)
+	}
+	run(t, "status -o wide").want(t, exitUnprotected, o.Message, o.LastError, "Nodes that wait", "overdue", "UnknownAnnotation", "![...]")
+}
+
+func TestRemedyIsShownBeforeThePodIsBlocked(t *testing.T) {
+	r := failoverThatGoesWell()[0]
+	r.Instance.Outages[1].Remedy, r.Instance.Outages[1].Command = "delete the pod", "kubectl delete pod redis-0"
+	newFixture(t).install(r)
+	run(t, "status").want(t, exitUnprotected, "Remedy: delete the pod Command: kubectl delete pod redis-0")
+}
+
+func TestWideScreenHasTheCommandOfEachPod(t *testing.T) {
+	newFixture(t).install(podsBehindTheBreaker()[0])
+	run(t, "status -A -o wide").want(t, exitUnprotected, "confirm-off worker-1", "confirm-off worker-2", "confirm-off worker-3")
+}
