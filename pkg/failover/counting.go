@@ -170,10 +170,11 @@ func hasCoveredPods(c *clusterView, node string) bool {
 	return slices.ContainsFunc(c.podsOn(node), func(p *podView) bool { return isCovered(c, p) })
 }
 
+// isCovered reports whether a covered pod is still to be moved. One without a controller is only reported.
 func isCovered(c *clusterView, p *podView) bool {
-	watched := slices.ContainsFunc(p.uses, func(u use) bool { return u.handle != "" })
-	movable := move.CheckOwner(p.pod).Reason == "" && !move.IsChosen(checkScope(c, p).Reason)
-	return watched && movable && !move.IsForced(p.pod)
+	isWatched := func(pv *v1.PersistentVolume) bool { return c.drivers.HandleOf(kube.CSISource(pv)) != "" }
+	movable := move.CheckOwner(p.pod).Reason == "" && !move.IsForced(p.pod)
+	return movable && c.reader().Covers(p.pod, p.owningPod(), isWatched)
 }
 
 // IsParked reports whether a node that is down does not use up the limit on failing nodes.

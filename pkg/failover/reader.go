@@ -17,10 +17,14 @@ func (c *clusterView) reader() move.Reader {
 }
 
 func checkScope(c *clusterView, p *podView) move.Objection {
-	if p.isOwned() {
-		return c.reader().CheckScope(p.pod, p.owner.pod)
+	return c.reader().CheckScope(p.pod, p.owningPod())
+}
+
+func (p *podView) owningPod() *v1.Pod {
+	if !p.isOwned() {
+		return nil
 	}
-	return c.reader().CheckScope(p.pod, nil)
+	return p.owner.pod
 }
 
 // snapshotObjects implements move.Objects.

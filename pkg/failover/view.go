@@ -9,7 +9,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
@@ -179,8 +178,7 @@ func (c *clusterView) csiDriver(name string) *storagev1.CSIDriver {
 
 // attaches reports whether a driver's volumes have VolumeAttachments, which is the default.
 func (c *clusterView) attaches(name string) bool {
-	driver := c.csiDriver(name)
-	return driver == nil || ptr.Deref(driver.Spec.AttachRequired, true)
+	return kube.AttachRequired(c.csiDriver(name))
 }
 
 func (c *clusterView) isUnattached(handle volume.Handle) bool {

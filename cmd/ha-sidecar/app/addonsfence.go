@@ -1,11 +1,12 @@
 package app
 
 import (
+	"slices"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/addonsfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -58,18 +59,8 @@ func (d deps) networkFenced(c *controllers) []string {
 }
 
 func (d deps) needsNetworkFence(c *controllers, p *status.Pod) bool {
-	core := d.shared.Core().V1()
-	pod, err := core.Pods().Lister().Pods(p.Namespace).Get(p.Name)
-	if err != nil {
-		return false
-	}
-	for _, name := range kube.ClaimNames(pod) {
-		if claim, err := core.PersistentVolumeClaims().Lister().PersistentVolumeClaims(p.Namespace).Get(name); err == nil {
-			pv, _ := core.PersistentVolumes().Lister().Get(claim.Spec.VolumeName) // nil if it is missing
-			if c.classes.Of(pv) == classfence.Network {
-				return true
-			}
-		}
-	}
-	return false
+	pod, err := d.shared.Core().V1().Pods().Lister().Pods(p.Namespace).Get(p.Name)
+	return err == nil && slices.ContainsFunc(move.CachedVolumes(d.shared)(pod), func(pv *v1.PersistentVolume) bool {
+		return c.classes.Of(pv) == classfence.Network
+	})
 }

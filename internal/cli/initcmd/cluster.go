@@ -1,7 +1,6 @@
 package initcmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -14,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
@@ -40,7 +40,6 @@ type cluster struct {
 	leases     []*coordinationv1.Lease
 	csiDrivers map[string]*storagev1.CSIDriver
 	csiNodes   map[string]*storagev1.CSINode
-	claims     map[string]*v1.PersistentVolumeClaim
 	volumes    map[string]*v1.PersistentVolume
 	namespaces map[string]*v1.Namespace
 	reader     move.Reader
@@ -68,7 +67,7 @@ func readCluster(ctx context.Context, client kubernetes.Interface, clk clock.Pas
 	c := &cluster{
 		nodes: sorted[v1.Node](core.Nodes()), pods: sorted[v1.Pod](core.Pods()), classes: sorted[storagev1.StorageClass](storage.StorageClasses()),
 		csiDrivers: byKey[storagev1.CSIDriver](storage.CSIDrivers()), csiNodes: byKey[storagev1.CSINode](storage.CSINodes()),
-		claims: byKey[v1.PersistentVolumeClaim](core.PersistentVolumeClaims()), volumes: byKey[v1.PersistentVolume](core.PersistentVolumes()),
+		volumes:    byKey[v1.PersistentVolume](core.PersistentVolumes()),
 		namespaces: byKey[v1.Namespace](core.Namespaces()), leases: sorted[coordinationv1.Lease](leases), forbidden: forbidden,
 	}
 	if c.reader.Objects, err = move.CachedObjects(caches, caches.Apps().V1().StatefulSets().Informer().GetStore()); err != nil {
@@ -214,20 +213,21 @@ func (c *cluster) claimsOf(pod *v1.Pod) (claims []move.Claim) {
 	}
 	names := kube.ClaimNames(pod)
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		claim := cmp.Or(c.claims[pod.Namespace+"/"+names[name]], &v1.PersistentVolumeClaim{})
-		if pv := c.volumes[claim.Spec.VolumeName]; pv != nil {
-			source := kube.CSISource(pv)
-			claims = append(claims, move.Claim{Volume: name, PV: pv, Ours: source != nil && c.covers(source.Driver)})
+		if pv := c.reader.VolumeOf(c.reader.Claim(types.NamespacedName{Namespace: pod.Namespace, Name: names[name]})); pv != nil {
+			claims = append(claims, move.Claim{Volume: name, PV: pv, Ours: c.isWatched(pv)})
 		}
 	}
 	return claims
 }
 
-func isCovered(claim move.Claim) bool { return claim.Ours }
+func (c *cluster) isWatched(pv *v1.PersistentVolume) bool {
+	source := kube.CSISource(pv)
+	return source != nil && c.covers(source.Driver)
+}
 
 func (c *cluster) coveredPods() (pods []*v1.Pod) {
 	for _, pod := range c.pods {
-		if slices.ContainsFunc(c.claimsOf(pod), isCovered) {
+		if len(c.claimsOf(pod)) > 0 && c.reader.Covers(pod, nil, c.isWatched) {
 			pods = append(pods, pod)
 		}
 	}

@@ -128,7 +128,7 @@ func (p *planner) findObstacle(pod *v1.Pod, claims []move.Claim) string {
 	switch owner := move.CheckOwner(pod).Reason; {
 	case p.knows("nodes") && !p.hasOtherNode(pod, claims):
 		return "no other node can use the volume, which is local or in a zone with one node."
-	case !slices.ContainsFunc(claims, isCovered):
+	case !slices.ContainsFunc(claims, func(c move.Claim) bool { return c.Ours }):
 		return "no volume belongs to a driver with a CSIDriver."
 	case owner == move.Ownerless:
 		return "no controller would create a successor. If an operator does, annotate the pod " + volume.AnnotationAllowOwnerless + "=true."

@@ -97,7 +97,7 @@ func blockedMoves() []status.Report {
 	r.Instance.Moves = []status.Move{{
 		Node: "worker-5", Pods: []string{"shop/db-0"}, Volumes: []string{"pvc-0b7e41c2"}, Step: status.Evicting, Since: now.Add(-48 * time.Second), Reason: string(move.DisruptionBudget),
 		Why: move.DisruptionBudget.Row().Meaning + `. The answer was "Cannot evict pod as it would violate the pod's disruption budget."`, Remedy: move.DisruptionBudget.Row().Remedy,
-		Message: move.DisruptionBudget.Explain("") + `. The answer was "Cannot evict pod as it would violate the pod's disruption budget."`,
+		Message: move.Finding{Reason: move.DisruptionBudget}.Message(move.Subject{}) + `. The answer was "Cannot evict pod as it would violate the pod's disruption budget."`,
 	}, {
 		Node: "worker-7", Pods: []string{"shop/redis-0"}, Volumes: []string{"pvc-93a1d5e8"}, Step: status.Fencing, Since: now.Add(-20 * time.Second),
 		Message: "FenceClusterNetwork: rpc error: code = DeadlineExceeded desc = context deadline exceeded",

@@ -22,8 +22,8 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	csitranslation "k8s.io/csi-translation-lib"
-	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 )
@@ -93,7 +93,7 @@ func CheckDetach(driver string, object *storagev1.CSIDriver) error {
 	if strings.Contains(driver, "/") {
 		return fmt.Errorf("provisioner %s is not a CSI driver", driver)
 	}
-	if object != nil && !ptr.Deref(object.Spec.AttachRequired, true) {
+	if !kube.AttachRequired(object) {
 		return fmt.Errorf("driver %s has no VolumeAttachments (attachRequired is false)", driver)
 	}
 	return nil

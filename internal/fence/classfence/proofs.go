@@ -45,15 +45,15 @@ type ProofsConfig struct {
 
 // Proofs says for which volumes a declared fence may be used.
 type Proofs struct {
-	cfg     ProofsConfig
-	podsOn  kube.Index[v1.Pod]
-	census  *census
-	pods    corelisters.PodLister
-	claims  corelisters.PersistentVolumeClaimLister
-	volumes corelisters.PersistentVolumeLister
-	trigger chan struct{}
-	first   sync.Once
-	last    atomic.Pointer[reading]
+	cfg       ProofsConfig
+	podsOn    kube.Index[v1.Pod]
+	census    *census
+	pods      corelisters.PodLister
+	volumesOf move.VolumeLookup
+	volumes   corelisters.PersistentVolumeLister
+	trigger   chan struct{}
+	first     sync.Once
+	last      atomic.Pointer[reading]
 }
 
 // reading has the last results that were read, or nil, and the error of the last attempt.
@@ -75,7 +75,7 @@ func NewProofs(cfg ProofsConfig) (*Proofs, error) {
 	}
 	t := &Proofs{
 		cfg: cfg, podsOn: podsOn, census: counted, trigger: make(chan struct{}, 1),
-		pods: core.Pods().Lister(), claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
+		pods: core.Pods().Lister(), volumesOf: move.CachedVolumes(cfg.Informers), volumes: core.PersistentVolumes().Lister(),
 	}
 	t.last.Store(&reading{})
 	return t, t.watchClasses(cfg.Informers)

@@ -3,13 +3,11 @@ package classfence
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -105,12 +103,7 @@ func (t *Proofs) findUnproven(p *status.Pod) (_ standing, found bool) {
 	if err != nil {
 		return standing{}, false
 	}
-	for _, name := range slices.Sorted(maps.Values(kube.ClaimNames(pod))) {
-		claim, err := t.claims.PersistentVolumeClaims(p.Namespace).Get(name)
-		if err != nil {
-			continue
-		}
-		pv, _ := t.volumes.Get(claim.Spec.VolumeName) // nil if it is missing
+	for _, pv := range t.volumesOf(pod) {
 		if s := t.standingOf(pv); t.isUsedUnproven(s) {
 			return s, true
 		}

@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 )
 
@@ -14,7 +14,7 @@ import (
 func Propose(class *storagev1.StorageClass, object *storagev1.CSIDriver) (kind Kind, why string) {
 	driver := DriverOf(class)
 	known := catalog.DriverNamed(driver)
-	attaches := object == nil || ptr.Deref(object.Spec.AttachRequired, true)
+	attaches := kube.AttachRequired(object)
 	switch err := CheckDetach(driver, object); {
 	case known.Fence == catalog.Network && attaches:
 		return Network, "Ceph can block a node's addresses, through kubernetes-csi-addons"

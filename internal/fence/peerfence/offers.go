@@ -19,6 +19,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 const offerInterval = 10 * time.Second
@@ -30,7 +31,7 @@ type Offers struct {
 	isUsable    Usable
 	attachments storagelisters.VolumeAttachmentLister
 	volumes     corelisters.PersistentVolumeLister
-	claims      corelisters.PersistentVolumeClaimLister
+	volumesOf   move.VolumeLookup
 	nodes       corelisters.NodeLister
 	podsByClaim kube.Index[v1.Pod]
 	synced      []cache.InformerSynced
@@ -45,7 +46,7 @@ func NewOffers(client kubernetes.Interface, factory informers.SharedInformerFact
 	volumes, claims, nodes, pods := core.PersistentVolumes(), core.PersistentVolumeClaims(), core.Nodes(), core.Pods().Informer()
 	o = &Offers{
 		client: client, driver: driver, isUsable: isUsable,
-		attachments: attachments.Lister(), volumes: volumes.Lister(), claims: claims.Lister(), nodes: nodes.Lister(),
+		attachments: attachments.Lister(), volumes: volumes.Lister(), volumesOf: move.CachedVolumes(factory), nodes: nodes.Lister(),
 		synced: []cache.InformerSynced{volumes.Informer().HasSynced, claims.Informer().HasSynced, nodes.Informer().HasSynced, pods.HasSynced},
 	}
 	o.podsByClaim, err = kube.PodsByClaim(pods)
@@ -96,13 +97,7 @@ func (o *Offers) isOffered(va *storagev1.VolumeAttachment) bool {
 }
 
 func (o *Offers) hasPeer(pod *v1.Pod) bool {
-	for _, name := range kube.ClaimNames(pod) {
-		if claim, err := o.claims.PersistentVolumeClaims(pod.Namespace).Get(name); err == nil {
-			pv, _ := o.volumes.Get(claim.Spec.VolumeName) // nil if it is missing
-			if hold.ClusterOf(pv) != "" && pv.Spec.CSI.Driver != o.driver {
-				return true
-			}
-		}
-	}
-	return false
+	return slices.ContainsFunc(o.volumesOf(pod), func(pv *v1.PersistentVolume) bool {
+		return hold.ClusterOf(pv) != "" && pv.Spec.CSI.Driver != o.driver
+	})
 }

@@ -39,6 +39,15 @@ func CachedObjects(caches informers.SharedInformerFactory, statefulSets cache.St
 	}, err
 }
 
+// VolumeLookup returns the PersistentVolumes of a pod's bound claims.
+type VolumeLookup func(*v1.Pod) []*v1.PersistentVolume
+
+// CachedVolumes is Reader.VolumesOf for a caller that needs no other informers than those of claims and volumes.
+func CachedVolumes(caches informers.SharedInformerFactory) VolumeLookup {
+	core := caches.Core().V1()
+	return Reader{Objects: cachedObjects{claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister()}}.VolumesOf
+}
+
 // orNil drops the error of a lister, which means that the object is missing.
 func orNil[T any](object *T, _ error) *T { return object }
 

@@ -8,7 +8,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	volumehelpers "k8s.io/component-helpers/storage/volume"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -80,11 +79,7 @@ func (r Reader) isSharedDisk(claim *v1.PersistentVolumeClaim, pv *v1.PersistentV
 
 func (r Reader) isUnattached(pv *v1.PersistentVolume) bool {
 	source := kube.CSISource(pv)
-	if source == nil {
-		return false
-	}
-	driver := r.Driver(source.Driver)
-	return driver != nil && !ptr.Deref(driver.Spec.AttachRequired, true)
+	return source != nil && !kube.AttachRequired(r.Driver(source.Driver))
 }
 
 // IsOnNetwork reports whether the node, the claim or the StorageClass says that a volume is a network filesystem.

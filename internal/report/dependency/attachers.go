@@ -22,20 +22,17 @@ const longLease = time.Minute
 
 // driversOf returns the covered drivers of a pod's claims.
 func (c *check) driversOf(pod *v1.Pod) (drivers []string) {
-	for _, name := range kube.ClaimNames(pod) {
-		if claim, err := c.claims.PersistentVolumeClaims(pod.Namespace).Get(name); err == nil {
-			pv, _ := c.volumes.Get(claim.Spec.VolumeName) // nil if it is missing
-			if source := kube.CSISource(pv); source != nil && c.cfg.Drivers.Has(source.Driver) {
-				drivers = append(drivers, source.Driver)
-			}
+	for _, pv := range c.volumesOf(pod) {
+		if source := kube.CSISource(pv); source != nil && c.cfg.Drivers.Has(source.Driver) {
+			drivers = append(drivers, source.Driver)
 		}
 	}
 	return drivers
 }
 
 func (c *check) attaches(driver string) bool {
-	object, err := c.csiDrivers.Get(driver)
-	return err != nil || ptr.Deref(object.Spec.AttachRequired, true)
+	object, _ := c.csiDrivers.Get(driver) // nil if it is missing
+	return kube.AttachRequired(object)
 }
 
 // checkAttachers says nothing of an attacher that it cannot find: a managed control plane hides its own.

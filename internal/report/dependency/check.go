@@ -67,7 +67,7 @@ type Checker struct {
 	pods       corelisters.PodLister
 	nodes      corelisters.NodeLister
 	namespaces corelisters.NamespaceLister
-	claims     corelisters.PersistentVolumeClaimLister
+	volumesOf  move.VolumeLookup
 	volumes    corelisters.PersistentVolumeLister
 	csiDrivers storagelisters.CSIDriverLister
 }
@@ -77,7 +77,7 @@ func New(cfg Config) *Checker {
 	core := cfg.Informers.Core().V1()
 	return &Checker{
 		cfg: cfg, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(),
-		claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
+		volumesOf: move.CachedVolumes(cfg.Informers), volumes: core.PersistentVolumes().Lister(),
 		finder:     attachers.Finder{Elections: cfg.Elections, HasStorageRights: cfg.HasStorageRights, Drivers: cfg.Drivers, Clock: cfg.Clock},
 		csiDrivers: cfg.Informers.Storage().V1().CSIDrivers().Lister(),
 	}

@@ -88,7 +88,6 @@ type Tracker struct {
 	cfg     Config
 	pods    corelisters.PodLister
 	nodes   corelisters.NodeLister
-	claims  corelisters.PersistentVolumeClaimLister
 	volumes corelisters.PersistentVolumeLister
 	reader  move.Reader
 	// replicaSets is no part of the factory, because the roles of older versions do not allow it.
@@ -150,7 +149,7 @@ func New(cfg Config) (*Tracker, error) {
 	core, set := cfg.Informers.Core().V1(), &metricset.Set{}
 	pods, attachments := core.Pods().Informer(), cfg.Informers.Storage().V1().VolumeAttachments().Informer()
 	t := &Tracker{
-		cfg: cfg, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(), claims: core.PersistentVolumeClaims().Lister(),
+		cfg: cfg, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(),
 		volumes: core.PersistentVolumes().Lister(), reader: move.Reader{OptIn: cfg.OptIn}, durations: newDurations(set),
 		replicaSets: appsinformers.NewReplicaSetInformer(cfg.Client, v1.NamespaceAll, 0, cache.Indexers{}),
 		attaches:    attaches{at: map[string]time.Time{}}, undetected: move.Unconfirmed,

@@ -1,7 +1,6 @@
 package survey
 
 import (
-	"cmp"
 	"context"
 
 	v1 "k8s.io/api/core/v1"
@@ -82,15 +81,4 @@ func (s *Surveyor) watches(p *status.Pod) bool {
 	}
 	pod := get[v1.Pod](s.pods, p.Namespace+"/"+p.Name)
 	return pod != nil && len(p.Unwatched) < len(kube.ClaimNames(pod))
-}
-
-// volumesOf returns the PersistentVolumes of a pod's bound claims.
-func (s *Surveyor) volumesOf(pod *v1.Pod) (volumes []*v1.PersistentVolume) {
-	for _, name := range kube.ClaimNames(pod) {
-		claim := cmp.Or(get[v1.PersistentVolumeClaim](s.claims, pod.Namespace+"/"+name), &v1.PersistentVolumeClaim{})
-		if pv := get[v1.PersistentVolume](s.volumes, claim.Spec.VolumeName); pv != nil {
-			volumes = append(volumes, pv)
-		}
-	}
-	return volumes
 }

@@ -103,6 +103,7 @@ type Config struct {
 type Surveyor struct {
 	cfg                                                           Config
 	pods, nodes, claims, volumes, namespaces, csiDrivers, classes cache.Store
+	volumesOf                                                     move.VolumeLookup
 	// dependencies is the result of their last check.
 	dependencies atomic.Pointer[dependency.Result]
 	// surveying lets only one survey run at a time.
@@ -150,7 +151,7 @@ func newSurveyor(cfg Config) *Surveyor {
 		cfg: cfg, pods: core.Pods().Informer().GetStore(), nodes: core.Nodes().Informer().GetStore(),
 		claims: core.PersistentVolumeClaims().Informer().GetStore(), volumes: core.PersistentVolumes().Informer().GetStore(),
 		namespaces: core.Namespaces().Informer().GetStore(), csiDrivers: storage.CSIDrivers().Informer().GetStore(),
-		classes: storage.StorageClasses().Informer().GetStore(),
+		classes: storage.StorageClasses().Informer().GetStore(), volumesOf: move.CachedVolumes(cfg.Informers),
 	}
 }
 
