@@ -53,7 +53,7 @@ func (c *Controller) Problems() (problems []status.Problem) {
 	}
 	for _, reason := range slices.Sorted(maps.Keys(failures)) {
 		add(status.PowerTestFailed, fmt.Sprintf("the entry of %s has failed its power test, and is not used: %s", listNames(failures[reason]), reason),
-			fmt.Sprintf("correct the entry in --power-config, and run `ha-sidecar power test` again; if the tested node is gone, remove its key from %s", c.proofs()))
+			fmt.Sprintf("correct the entry in --power-config, and run `%s`; if the tested node is gone, remove its key from %s", move.PowerTest, c.proofs()))
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.results)) {
 		if r := t.results[key]; r.isInterrupted(c.cfg.Clock.Now()) {
@@ -124,7 +124,7 @@ func (t trust) findUnverifiedRights(nodes []*v1.Node, isSpared func(*v1.Node) bo
 	return []status.Problem{{
 		Code: status.PowerRightUnverified, Warning: true,
 		Message: "the entries of these nodes name the right machines, but the right to switch them is not verified: " + listNames(names),
-		Remedy:  "drain one node for each account, and run `ha-sidecar power test` for it with --reboot",
+		Remedy:  "drain one node for each account, and run `" + move.PowerTest + " --reboot`",
 	}}
 }
 

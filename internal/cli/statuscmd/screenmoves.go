@@ -67,7 +67,7 @@ func (sc screen) showTimeline(m status.PastMove) {
 	}
 	steps := slices.DeleteFunc([]step{
 		{first, m.Failed}, {"Confirmed", cmp.Or(m.Confirmed, m.Began)}, {fenced, m.Fenced},
-		{"Recreated", m.Recreated}, {"Attached", m.Attached}, {"Ready", m.Recovered},
+		{"Recreated", m.Recreated}, {"Attached", m.Attached}, {string(cmp.Or(m.Before, status.PodReady)), m.Recovered},
 	}, func(s step) bool { return s.at.IsZero() })
 	// Kubernetes keeps whole seconds, and a Deployment creates a successor before the fence.
 	slices.SortStableFunc(steps, func(a, b step) int { return cmp.Compare(a.at.Unix(), b.at.Unix()) })

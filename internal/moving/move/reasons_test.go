@@ -104,7 +104,11 @@ The metric of refused steps spells DaemonSetPod as DaemonSet, and OwnerlessPod a
 `
 
 // setting matches the flags, annotations and taints in a sentence.
-var setting = regexp.MustCompile(`(--|ha-sidecar\.io/|node\.kubernetes\.io/)[a-z-]+(=[a-z-]+)?`)
+var setting = regexp.MustCompile("`[^`]*`|" + `(--|ha-sidecar\.io/|node\.kubernetes\.io/)[a-z-]+(=[a-z-]+)?`)
+
+func markSettings(line string) string {
+	return setting.ReplaceAllStringFunc(line, func(match string) string { return "`" + strings.Trim(match, "`") + "`" })
+}
 
 func renderRemedy(row Row) string {
 	remedy := row.Remedy
@@ -128,7 +132,7 @@ func renderPage() string {
 		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n| Reason | Meaning | What to do |\n|---|---|---|\n", section.title, section.text)
 		for _, row := range rows {
 			if row.Effect == section.effect {
-				page.WriteString(setting.ReplaceAllString(fmt.Sprintf("| %s | %s | %s |\n", row.Reason, row.Meaning, renderRemedy(row)), "`$0`"))
+				page.WriteString(markSettings(fmt.Sprintf("| %s | %s | %s |\n", row.Reason, row.Meaning, renderRemedy(row))))
 			}
 		}
 	}
@@ -136,7 +140,7 @@ func renderPage() string {
 	for _, w := range waits {
 		after := cmp.Or(w.Deadline.SetBy, strings.Replace(w.Deadline.After.String(), "m0s", "m", 1))
 		line := fmt.Sprintf("| %s | %s | %s | %s | %s | %s |\n", w.Reason, w.Meaning, after, cmp.Or(w.Deadline.Then, "a problem"), w.Pages, renderRemedy(w))
-		page.WriteString(setting.ReplaceAllString(line, "`$0`"))
+		page.WriteString(markSettings(line))
 	}
 	return page.String()
 }

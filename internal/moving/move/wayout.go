@@ -8,8 +8,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// ConfirmOff is the command that declares a machine off.
-const ConfirmOff = "kubectl ha-sidecar confirm-off"
+const (
+	// ConfirmOff is the command that declares a machine off.
+	ConfirmOff = "kubectl ha-sidecar confirm-off"
+	// PowerTest is the command that tests a power device. It runs in ha-sidecar's pod, which has the agents.
+	PowerTest = "kubectl -n NAMESPACE exec deploy/ha-sidecar -- /ha-sidecar power test NODE --power-config=/etc/ha-sidecar/power/power.yaml"
+)
 
 // Subject is what a remedy depends on. The zero value stands for any node.
 type Subject struct {
