@@ -204,9 +204,9 @@ type uptime struct {
 	uids          map[string][]types.UID
 	// keptItsPod is true if optedOutPod was never deleted.
 	keptItsPod bool
-	// pagedAt has the seconds of the scrapes at which the pager fired.
-	pagedAt []int
-	trace   string
+	// pagedAt has the seconds of the scrapes at which the pager fired, and breakerOpenAt those with an open breaker.
+	pagedAt, breakerOpenAt []int
+	trace                  string
 }
 
 func (u uptime) secondsDown() (n int) {
@@ -248,8 +248,8 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 		}
 		for now := time.Duration(0); now < comparedFor; now += time.Second {
 			w.do(func() { p.strike(w, now); u.observe(w) })
-			if !alone && u.isScrapeDue(seconds(now)) && w.pages() {
-				u.pagedAt = append(u.pagedAt, seconds(now))
+			if !alone && u.isScrapeDue(seconds(now)) {
+				u.scrape(w, seconds(now))
 			}
 			w.run(time.Second)
 		}

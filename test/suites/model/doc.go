@@ -37,7 +37,8 @@
 //	harm          W10; checked in every test
 //	oldboot       W13; checked in every test
 //	alone         W14; each history with ha-sidecar and without
-//	pager         the alert against those histories
+//	rules         the critical alerts of the chart, read from its file
+//	pager         those alerts against the histories of alone
 //	ordinary      W15; days without a real failure
 //	aftermath     a second failure, whatever became of the first node
 //	truth         W11 and W12; checked in untidy histories

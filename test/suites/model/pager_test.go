@@ -1,40 +1,75 @@
 package model
 
 import (
+	"regexp"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
-// This file checks the pager against what the pods of a paired history did.
+// This file has the pager, and checks it against what the pods of a paired history did.
 
 const (
 	scrapeEvery = 15 * time.Second
 	// pagesWithin is the time of an ordinary failover, and two minutes for a move that is blocked at its end.
 	pagesWithin = 90*time.Second + 2*time.Minute
+	// longOutage is how long an outage may last without a page, even if it would end by itself.
+	longOutage = 10 * time.Minute
+	// longOutagePagesWithin adds the time in which a failure shows, and a scrape.
+	longOutagePagesWithin = longOutage + visibleWithin + scrapeEvery
+	// firstTrialAfter is the cooldown of the circuit breaker.
+	firstTrialAfter = 5 * time.Minute
 	// rescuedWithin is the longest outage that counts as a failover which has worked.
 	rescuedWithin = 3 * time.Minute
 )
 
 func seconds(d time.Duration) int { return int(d / time.Second) }
 
-// pages is the condition of the alert HASidecarPodDown.
-func (w *world) pages() bool {
-	var down string
-	for line := range strings.Lines(string(must(w.leader.get("/metrics")))) {
-		if series, found := strings.CutPrefix(line, "ha_sidecar_pods_down"); found {
-			down += strings.TrimSpace(series) + " "
-		}
-	}
-	if down != w.lastDown {
-		w.logf("    gauge %s", down)
-	}
-	w.lastDown = down
-	return strings.Contains(down, `blocked="true"`)
+// pager has all critical alerts of the chart, for ha-sidecar cluster and for the sidecar.
+type pager struct {
+	cluster, sidecar prometheusJob
+	// firing and current are the results of prometheusJob.evaluate for the last scrape.
+	firing, current []string
+	// breakerOpen is true if the last scrape showed a circuit breaker that is not closed.
+	breakerOpen bool
 }
+
+var openBreaker = regexp.MustCompile(`\nha_sidecar_failover_breaker_open\S* 1\n`)
+
+// pages scrapes each installation, and reports whether a critical alert fires. An alert with max_over_time goes on for
+// that long after its cause has ended.
+func (w *world) pages() bool {
+	p, targets := &w.pager, map[*prometheusJob]*replica{}
+	w.do(func() {
+		if !w.idle || w.leader != nil {
+			targets[&p.cluster] = w.leader
+		}
+		if w.sidecar {
+			targets[&p.sidecar] = w.besideDriver
+		}
+	})
+	before := p.current
+	p.firing, p.current, p.breakerOpen = nil, nil, false
+	for job, r := range targets {
+		var page string
+		var runs bool
+		if w.do(func() { runs = r != nil && !r.dead }); runs {
+			page = string(must(r.get("/metrics")))
+		}
+		firing, current := job.evaluate(criticalRules(), time.Now(), page)
+		p.firing, p.current = append(p.firing, firing...), append(p.current, current...)
+		p.breakerOpen = p.breakerOpen || openBreaker.MatchString(page)
+	}
+	if slices.Sort(p.current); !slices.Equal(p.current, before) {
+		w.logf("    critical alerts %v", p.current)
+	}
+	return len(p.firing) > 0
+}
+
+// hasCauseToPage is like pages, but leaves out the alerts whose cause has ended.
+func (w *world) hasCauseToPage() bool { return w.pages() && len(w.pager.current) > 0 }
 
 // runWithoutPage runs the world until all workloads run.
 func (w *world) runWithoutPage(within time.Duration) {
@@ -42,7 +77,7 @@ func (w *world) runWithoutPage(within time.Duration) {
 	for end := time.Now().Add(within); time.Now().Before(end); {
 		w.run(time.Second)
 		if w.pages() {
-			w.t.Fatalf("the pager fires for %+v", w.status().Instance.Outages)
+			w.t.Fatalf("the pager fires with %v for %+v", w.pager.firing, w.status().Instance.Outages)
 		}
 		var recovered bool
 		if w.do(func() { recovered = w.allRun() }); recovered {
@@ -55,7 +90,7 @@ func (w *world) runWithoutPage(within time.Duration) {
 // awaitPage runs the world until the pager fires.
 func (w *world) awaitPage(within time.Duration) {
 	w.t.Helper()
-	for end := time.Now().Add(within); !w.pages(); w.run(5 * time.Second) {
+	for end := time.Now().Add(within); !w.hasCauseToPage(); w.run(5 * time.Second) {
 		if time.Now().After(end) {
 			w.t.Fatalf("no page within %v for %+v", within, w.status().Instance.Outages)
 		}
@@ -123,13 +158,50 @@ func (p pairedHistory) pageDueAfter(g gap) time.Duration {
 	return pagesWithin
 }
 
+// needsPerson plays the history again, with no fault and no repair after a second. It reports whether the pod of a gap
+// then stays down.
+func (p pairedHistory) needsPerson(t *testing.T, g gap, second int) bool {
+	t.Helper()
+	p.incidents = slices.DeleteFunc(slices.Clone(p.incidents), func(i incident) bool { return seconds(i.at) > second })
+	for n, i := range p.incidents {
+		if seconds(i.at+i.lasts) > second {
+			p.incidents[n].lasts = never
+		}
+	}
+	return !slices.Contains(p.play(t, false).runs[g.pod][second:], true)
+}
+
+// scrape notes what the pager shows at a second.
+func (u *uptime) scrape(w *world, second int) {
+	if w.hasCauseToPage() {
+		u.pagedAt = append(u.pagedAt, second)
+	}
+	if w.pager.breakerOpen {
+		u.breakerOpenAt = append(u.breakerOpenAt, second)
+	}
+}
+
+// missesPage reports whether a gap has lasted for longer than a time without a page.
+func (u uptime) missesPage(g gap, after time.Duration) bool {
+	due := g.from + seconds(after)
+	return g.to > due && !slices.ContainsFunc(u.pagedAt, func(at int) bool { return at >= g.from && at <= due })
+}
+
+// allowForTrial adds the wait for the first trial to the time after which a page is due, if the circuit breaker was open.
+func (u uptime) allowForTrial(g gap, after time.Duration) time.Duration {
+	if slices.ContainsFunc(u.breakerOpenAt, func(at int) bool { return at >= g.from && at <= g.from+seconds(after) }) {
+		return after + firstTrialAfter
+	}
+	return after
+}
+
 func (p pairedHistory) checkPager(t *testing.T, u uptime) {
 	t.Helper()
 	gaps := u.gaps()
 	for _, g := range gaps {
-		due := g.from + seconds(p.pageDueAfter(g))
-		inTime := func(at int) bool { return at >= g.from && at <= due }
-		if g.to > due && !slices.ContainsFunc(u.pagedAt, inTime) {
+		after := u.allowForTrial(g, p.pageDueAfter(g))
+		late := u.missesPage(g, after) && p.needsPerson(t, g, g.from+seconds(after))
+		if late || u.missesPage(g, longOutagePagesWithin) {
 			t.Errorf("pod %s is down from second %d to %d, and the pager fires at %v", g.pod, g.from, g.to, u.pagedAt)
 		}
 	}

@@ -109,7 +109,7 @@ func TestNodeThatFlapsBlocksItsPod(t *testing.T) {
 				}, "n1")
 				w.awaitPage(pagesWithin)
 				for range 12 {
-					if w.run(5 * time.Second); !w.pages() {
+					if w.run(5 * time.Second); !w.hasCauseToPage() {
 						t.Fatalf("the page has ended: %+v", w.outageOf("db-1"))
 					}
 				}

@@ -177,8 +177,8 @@ type world struct {
 	// stoppedPods has the pods that ha-sidecar has deleted or evicted while they worked.
 	stoppedPods []string
 
-	// lastDown is the gauge of the pods that are down, at the last scrape.
-	lastDown string
+	// pager is used only by the scenario's goroutine.
+	pager pager
 
 	traceMu sync.Mutex
 	trace   strings.Builder

@@ -1,0 +1,268 @@
+package model
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"sigs.k8s.io/yaml"
+)
+
+// This file reads the chart's critical alerts, and evaluates the part of PromQL that they use.
+
+const alertsFile = "deploy/kubernetes/ha-sidecar/files/alerts.yaml"
+
+// alertRule fires for each series that its query has returned for the time pending.
+type alertRule struct {
+	name, expr string
+	query      query
+	pending    time.Duration
+}
+
+// vector has the value of each series, by its labels as /metrics prints them.
+type vector map[string]float64
+
+// scraped has the metrics of one process at one time, by name.
+type scraped struct {
+	at      time.Time
+	metrics map[string]vector
+}
+
+// query evaluates an expression at the time of the last scrape.
+type query func([]scraped) vector
+
+// criticalRules panics for a critical rule that the model cannot evaluate.
+var criticalRules = sync.OnceValue(func() []alertRule {
+	content, err := os.ReadFile(filepath.Join("../../..", alertsFile))
+	if err != nil { // make histories runs the tests in the root of the repository.
+		content = must(os.ReadFile(alertsFile))
+	}
+	return must(parseCriticalRules(content))
+})
+
+func parseCriticalRules(content []byte) (rules []alertRule, _ error) {
+	var file struct {
+		Groups []struct {
+			Name  string
+			Rules []struct {
+				Alert, Expr, For    string
+				Labels, Annotations map[string]string
+			}
+		}
+	}
+	if err := yaml.UnmarshalStrict(content, &file); err != nil {
+		return nil, err
+	}
+	for _, group := range file.Groups {
+		for _, r := range group.Rules {
+			if r.Labels["severity"] != "critical" {
+				continue
+			}
+			q := parseQuery(strings.Join(strings.Fields(r.Expr), " "))
+			pending, err := time.ParseDuration(cmp.Or(r.For, "0s"))
+			if q == nil || err != nil {
+				return nil, fmt.Errorf("the model cannot evaluate the critical alert %s: %s, for %q", r.Alert, r.Expr, r.For)
+			}
+			rules = append(rules, alertRule{r.Alert, r.Expr, q, pending})
+		}
+	}
+	return rules, nil
+}
+
+var (
+	labelPair       = regexp.MustCompile(`(\w+)(=|!=|=~|!~)"([^"]*)"`)
+	selectorShape   = regexp.MustCompile(`^(ha_sidecar_\w+)\{job="\$job"((?:, ` + labelPair.String() + `)*)\}$`)
+	comparisonShape = regexp.MustCompile(`^(.+) (==|>) (\d+)$`)
+	absentShape     = regexp.MustCompile(`^absent\((.+)\)$`)
+	maxShape        = regexp.MustCompile(`^max(?: by \(([\w, ]+)\) )?\((.+)\)$`)
+	overTimeShape   = regexp.MustCompile(`^max_over_time\((.+)\[(\d+[smh])\]\)$`)
+)
+
+// parseQuery returns nil for an expression of a shape that it does not know.
+func parseQuery(expr string) query {
+	expr = strings.TrimSpace(expr)
+	if left, right, found := strings.Cut(expr, " and "); found && parseQuery(left) != nil && parseQuery(right) != nil {
+		return parseQuery(left).and(parseQuery(right))
+	}
+	if m := comparisonShape.FindStringSubmatch(expr); m != nil && parseQuery(m[1]) != nil {
+		return parseQuery(m[1]).compare(m[2], must(strconv.ParseFloat(m[3], 64)))
+	}
+	if m := absentShape.FindStringSubmatch(expr); m != nil && parseQuery(m[1]) != nil {
+		return parseQuery(m[1]).absent()
+	}
+	if m := maxShape.FindStringSubmatch(expr); m != nil && parseQuery(m[2]) != nil {
+		return parseQuery(m[2]).maxBy(strings.Fields(strings.ReplaceAll(m[1], ",", " ")))
+	}
+	if m := overTimeShape.FindStringSubmatch(expr); m != nil && parseQuery(m[1]) != nil {
+		return parseQuery(m[1]).maxOverTime(must(time.ParseDuration(m[2])))
+	}
+	m := selectorShape.FindStringSubmatch(expr)
+	if m == nil {
+		return nil
+	}
+	q := query(func(all []scraped) vector { return all[len(all)-1].metrics[m[1]] })
+	for _, matcher := range labelPair.FindAllStringSubmatch(m[2], -1) {
+		q = q.match(matcher[1], matcher[2], matcher[3])
+	}
+	return q
+}
+
+func labelValue(series, name string) string {
+	_, rest, _ := strings.Cut(","+series, ","+name+`="`)
+	value, _, _ := strings.Cut(rest, `"`)
+	return value
+}
+
+func (q query) without(drop func(series string, value float64) bool) query {
+	return func(all []scraped) vector {
+		v := maps.Clone(q(all))
+		maps.DeleteFunc(v, drop)
+		return v
+	}
+}
+
+func (q query) match(label, operator, value string) query {
+	if !strings.HasSuffix(operator, "~") {
+		value = regexp.QuoteMeta(value)
+	}
+	pattern, negated := regexp.MustCompile("^(?:"+value+")$"), operator[0] == '!'
+	return q.without(func(series string, _ float64) bool { return pattern.MatchString(labelValue(series, label)) == negated })
+}
+
+func (q query) compare(operator string, bound float64) query {
+	if operator == ">" {
+		return q.without(func(_ string, value float64) bool { return value <= bound })
+	}
+	return q.without(func(_ string, value float64) bool { return value != bound })
+}
+
+func (q query) and(other query) query {
+	return func(all []scraped) vector {
+		right := other(all)
+		return q.without(func(series string, _ float64) bool { _, found := right[series]; return !found })(all)
+	}
+}
+
+func (q query) absent() query {
+	return func(all []scraped) vector {
+		if len(q(all)) > 0 {
+			return nil
+		}
+		return vector{"": 1}
+	}
+}
+
+// maxBy relies on values that are not negative, as maxOverTime does.
+func (q query) maxBy(labels []string) query {
+	return func(all []scraped) vector {
+		v := vector{}
+		for series, value := range q(all) {
+			var pairs []string
+			for _, name := range labels {
+				pairs = append(pairs, fmt.Sprintf("%s=%q", name, labelValue(series, name)))
+			}
+			group := strings.Join(pairs, ",")
+			v[group] = max(v[group], value)
+		}
+		return v
+	}
+}
+
+func (q query) maxOverTime(window time.Duration) query {
+	return func(all []scraped) vector {
+		v, start := vector{}, all[len(all)-1].at.Add(-window)
+		for n := len(all); n > 0 && all[n-1].at.After(start); n-- {
+			for series, value := range q(all[:n]) {
+				v[series] = max(v[series], value)
+			}
+		}
+		return v
+	}
+}
+
+// prometheusJob evaluates rules for one installation. A condition that holds at two scrapes has held between them.
+type prometheusJob struct {
+	scrapes []scraped
+	// activeAt is when the condition of each alert began to hold.
+	activeAt map[string]time.Time
+}
+
+// evaluate adds a page of metrics, and returns the alerts that fire. Those in current have just begun, or have their
+// cause on this page. The others fire only until max_over_time has forgotten their cause.
+func (j *prometheusJob) evaluate(rules []alertRule, now time.Time, page string) (firing, current []string) {
+	latest, activeAt := scraped{now, readMetrics(rules, page)}, map[string]time.Time{}
+	j.scrapes = append(j.scrapes, latest)
+	for _, r := range rules {
+		for series := range r.query(j.scrapes) {
+			alert := r.name + "{" + series + "}"
+			activeAt[alert] = cmp.Or(j.activeAt[alert], now)
+			firesAt := activeAt[alert].Add(r.pending)
+			if now.Before(firesAt) {
+				continue
+			}
+			firing = append(firing, alert)
+			if _, caused := r.query([]scraped{latest})[series]; caused || j.scrapes[len(j.scrapes)-2].at.Before(firesAt) {
+				current = append(current, alert)
+			}
+		}
+	}
+	j.activeAt = activeAt
+	return firing, current
+}
+
+// readMetrics returns the metrics of a page that the rules use.
+func readMetrics(rules []alertRule, page string) map[string]vector {
+	metrics := map[string]vector{}
+	for line := range strings.Lines(page) {
+		if !strings.HasPrefix(line, "ha_sidecar_") {
+			continue
+		}
+		space := strings.LastIndex(line, " ")
+		name, series, _ := strings.Cut(strings.TrimSuffix(line[:space], "}"), "{")
+		if !slices.ContainsFunc(rules, func(r alertRule) bool { return strings.Contains(r.expr, name) }) {
+			continue
+		}
+		if metrics[name] == nil {
+			metrics[strings.Clone(name)] = vector{}
+		}
+		metrics[name][strings.Clone(series)] = must(strconv.ParseFloat(strings.TrimSpace(line[space:]), 64))
+	}
+	return metrics
+}
+
+func TestModelEvaluatesCriticalRules(t *testing.T) {
+	if len(criticalRules()) == 0 {
+		t.Error("the chart has no critical rule")
+	}
+	// Each digit of values is that of one minute, and so is each character of want. A rule without want is refused.
+	for _, tc := range []struct{ expr, pending, values, want string }{
+		{`absent(ha_sidecar_a{job="$job"} == 1)`, "2m", "1001000", "......F"},
+		{`max(max_over_time(ha_sidecar_a{job="$job"}[2m])) > 0`, "", "02000", ".FF.."},
+		{`max by (r) (max_over_time(ha_sidecar_a{job="$job", r=~"x.*"}[2m])) > 0`, "3m", "10100", "...F."},
+		{`ha_sidecar_a{job="$job", r!~"xy|z"} > 0`, "", "11", ".."},
+		{`max by (pod) (ha_sidecar_a{job="$job"} == 0 and ha_sidecar_b{job="$job"} == 1)`, "", "10", ".F"},
+		{`sum(ha_sidecar_a{job="$job"}) > 0`, "", "", ""},
+		{`max(ha_sidecar_a{job="$job"}) or max(ha_sidecar_b{job="$job"})`, "", "", ""},
+	} {
+		rules, err := parseCriticalRules(fmt.Appendf(nil, "groups: [{rules: [{expr: %q, for: %q, labels: {severity: critical}}]}]", tc.expr, tc.pending))
+		var job prometheusJob
+		var got []byte
+		for minute, value := range tc.values {
+			page := fmt.Sprintf("ha_sidecar_a{r=\"xy\"} %c\nha_sidecar_b{r=\"xy\"} 1\n", value)
+			firing, _ := job.evaluate(rules, time.Unix(int64(60*minute), 0), page)
+			got = append(got, ".F"[len(firing)])
+		}
+		if string(got) != tc.want || (err != nil) != (tc.want == "") {
+			t.Errorf("%s fires as %q with the error %v, want %q", tc.expr, got, err, tc.want)
+		}
+	}
+}
