@@ -9,6 +9,8 @@
 //	world         the setup, the clock and the lock
 //	objects       the Nodes and pods
 //	workloads     StatefulSets and Deployments with their claims
+//	owners        workloads that are scaled, edited or deleted, and pods that own pods
+//	programs      pods with faults of their own
 //	machines      machines and their kubelets
 //	shutdown      the kubelet's graceful node shutdown
 //	ports         what the kubelets' ports answer

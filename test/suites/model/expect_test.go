@@ -79,7 +79,12 @@ func (w *world) runsWell(name string) bool {
 }
 
 func (w *world) allRun() bool {
-	return !slices.ContainsFunc(w.allWorkloads(), func(pod *v1.Pod) bool { return !w.runsWell(pod.Name) })
+	return !slices.ContainsFunc(w.allWorkloads(), func(pod *v1.Pod) bool { return w.shouldRun(pod.Name) && !w.runsWell(pod.Name) })
+}
+
+// shouldRun reports whether a workload is wanted, and could start on a node that works.
+func (w *world) shouldRun(name string) bool {
+	return !w.unwanted[name] && w.ownFaults[name] != lacksSecret
 }
 
 // isInService reports whether a machine runs, and no power fence has left a trace on its Node.

@@ -43,6 +43,9 @@ func (w *world) runKubernetes() {
 			w.syncAttachment(template.Name)
 		}
 		switch pod := w.podOf(template.Name); {
+		case w.unwanted[template.Name]:
+		case template.OwnerReferences[0].Kind == "Pod":
+			w.syncOwnedPod(template)
 		case pod != nil && pod.Spec.NodeName == "":
 			w.schedule(template, pod)
 		case !w.hasController(template), !w.predecessorsAreReady(template):

@@ -272,17 +272,26 @@ func (w *world) runPods(m *machine, node *v1.Node) {
 		case len(pod.Spec.Volumes) == 0:
 			w.restoreReady(pod)
 		case m.runs[workload] != "":
-			w.restoreReady(pod)
-			w.reportVolumeHealth(m, pod)
-		case w.mountError != nil && w.mountError(m, workload) != "" && w.canMount(m, workload):
-			w.failMount(pod, w.mountError(m, workload))
-		case !mustLeave(pod, node) && w.canMount(m, workload):
-			m.runs[workload] = pod.UID
-			w.reportVolumesInUse(m)
-			w.editPod(name, func(pod *v1.Pod) { setRunning(pod, true); pod.Status.VolumeHealth = nil })
-		case podCondition(pod, v1.ContainersReady).Status != v1.ConditionFalse:
-			w.editPod(name, setWaiting)
+			w.runContainers(m, pod)
+		default:
+			w.startPod(m, node, pod)
 		}
+	}
+}
+
+// startPod starts a pod if its volumes can be mounted.
+func (w *world) startPod(m *machine, node *v1.Node, pod *v1.Pod) {
+	switch workload := workloadOf(pod); {
+	case w.ownFaults[workload] == lacksSecret:
+		w.failSecretMount(pod)
+	case w.mountError != nil && w.mountError(m, workload) != "" && w.canMount(m, workload):
+		w.failMount(pod, w.mountError(m, workload))
+	case !mustLeave(pod, node) && w.canMount(m, workload):
+		m.runs[workload] = pod.UID
+		w.reportVolumesInUse(m)
+		w.editPod(pod.Name, func(pod *v1.Pod) { w.startContainers(pod); pod.Status.VolumeHealth = nil })
+	case podCondition(pod, v1.ContainersReady).Status != v1.ConditionFalse:
+		w.editPod(pod.Name, setWaiting)
 	}
 }
 

@@ -37,7 +37,11 @@ func (w *world) addDeployment(name, node string) {
 // podOfDeployment returns the pod that has not ended and is not being deleted, or nil.
 func (w *world) podOfDeployment(name string) *v1.Pod {
 	for _, pod := range w.pods {
-		if len(pod.OwnerReferences) > 0 && pod.OwnerReferences[0].Name == name && pod.DeletionTimestamp == nil && !kube.Finished(pod) {
+		belongs := len(pod.OwnerReferences) > 0 && pod.OwnerReferences[0].Name == name
+		if pod.GenerateName != "" { // Its ReplicaSet has another name after a rollout.
+			belongs = workloadOf(pod) == name
+		}
+		if belongs && pod.DeletionTimestamp == nil && !kube.Finished(pod) {
 			return pod
 		}
 	}

@@ -158,6 +158,10 @@ type world struct {
 	attachments map[string]*storagev1.VolumeAttachment
 	// workloads are the pods that a controller creates again, and whose volume must have only one writer.
 	workloads []*v1.Pod
+	// unwanted is true for the workloads that a user has deleted or scaled to zero.
+	unwanted map[string]bool
+	// ownFaults has the workloads whose pods fail on any node.
+	ownFaults map[string]ownFault
 	// shareUsers are the pods of Deployments with a ReadWriteMany claim.
 	shareUsers []*v1.Pod
 	// deployments are the pods that a ReplicaSet creates again, and operator names one of them.
@@ -199,7 +203,7 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 			setup: s, t: t, api: fakeapi.NewWithLog(), path: path, devices: map[string]deviceFunc{},
 			nodes: map[string]*v1.Node{}, pods: map[string]*v1.Pod{}, attachments: map[string]*storagev1.VolumeAttachment{},
 			attaching: sets.New[types.UID](), evicting: sets.New[types.UID](), forced: sets.New[types.UID](), servedAt: map[member]time.Time{},
-			unwantedSince: map[types.UID]time.Time{},
+			unwantedSince: map[types.UID]time.Time{}, unwanted: map[string]bool{}, ownFaults: map[string]ownFault{},
 		}
 		w.storage, w.api.Special = newStorage(w), w.serveSpecially
 		if s.olderSidecar {

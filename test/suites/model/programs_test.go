@@ -1,0 +1,71 @@
+package model
+
+import (
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+// ownFault is what is wrong with the pods of a workload on any node.
+type ownFault int
+
+const (
+	// failsReadiness is a pod that runs, and is never Ready.
+	failsReadiness ownFault = iota + 1
+	// crashLoops is a pod whose container exits as soon as it has started.
+	crashLoops
+	// lacksSecret is a pod that mounts a Secret which does not exist, and so never starts.
+	lacksSecret
+)
+
+// giveOwnFault also changes the workload's current pod, if that runs. A missing Secret affects only later pods.
+func (w *world) giveOwnFault(workload string, f ownFault) {
+	w.ownFaults[workload] = f
+	if pod := w.podOf(workload); pod != nil && pod.Status.Phase == v1.PodRunning {
+		w.editPod(pod.Name, func(pod *v1.Pod) {
+			if w.startContainers(pod); f == failsReadiness { // The pod looks as if it had never been Ready.
+				for i := range pod.Status.Conditions {
+					pod.Status.Conditions[i].LastTransitionTime = pod.CreationTimestamp
+				}
+			}
+		})
+	}
+}
+
+// startContainers gives a pod the status that it has once its volumes are mounted.
+func (w *world) startContainers(pod *v1.Pod) {
+	f := w.ownFaults[workloadOf(pod)]
+	if setRunning(pod, f != failsReadiness && f != crashLoops); f == crashLoops {
+		setCrashed(pod)
+	}
+}
+
+func setCrashed(pod *v1.Pod) {
+	c := &pod.Status.ContainerStatuses[0]
+	c.RestartCount++
+	c.State = v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}}
+	c.LastTerminationState.Terminated = &v1.ContainerStateTerminated{ExitCode: 1, StartedAt: metav1.Now(), FinishedAt: metav1.Now()}
+}
+
+// runContainers reports the state of a pod that has started.
+func (w *world) runContainers(m *machine, pod *v1.Pod) {
+	w.restoreReady(pod)
+	w.reportVolumeHealth(m, pod)
+	if w.ownFaults[workloadOf(pod)] == crashLoops && len(pod.Status.ContainerStatuses) > 0 && w.isDue(time.Minute) {
+		w.editPod(pod.Name, setCrashed)
+	}
+}
+
+// failSecretMount is a kubelet that does not find a pod's Secret.
+func (w *world) failSecretMount(pod *v1.Pod) {
+	name := "mount-" + string(pod.UID)
+	isFirst := fakeapi.Get[v1.Event](w.api, namespace, name) == nil
+	if w.failMount(pod, ""); isFirst {
+		fakeapi.Edit(w.api, namespace, name, func(e *v1.Event) {
+			e.Message = `MountVolume.SetUp failed for volume "credentials" : secret "credentials" not found`
+		})
+	}
+}
