@@ -16,7 +16,7 @@ import (
 
 var (
 	nodeInText = regexp.MustCompile(`\bn\d+\b`)
-	phraseEnd  = regexp.MustCompile(`[,:] (?:and |or )?(?:only )?(?:then )?| (?:and|or),? (?:then )?`)
+	phraseEnd  = regexp.MustCompile(`[,:] (?:and |or )?(?:only )?(?:then )?| (?:and|or),? (?:then )?| && `)
 	// drastic matches an order that can stop a pod or end a fence.
 	drastic = regexp.MustCompile(`^(power|switch|shut|turn|reboot|restart|reset|stop|drain|delete|evict|cordon|uncordon|taint|untaint|make sure|kubectl)\b|unfence|confirm-off|machine-off|out-of-service`)
 )
@@ -52,12 +52,12 @@ var orders = []struct {
 	{regexp.MustCompile(`^kubectl ha-sidecar confirm-off`), (*reading).confirm},
 	{regexp.MustCompile(`^drain\b`), (*reading).drainNode},
 	{regexp.MustCompile(`^reboot (the node|it)`), (*reading).rebootNode},
-	{regexp.MustCompile(`^delete the pod$`), (*reading).deletePod},
+	{regexp.MustCompile(`^delete the pod$|^kubectl delete pod `), (*reading).deletePod},
 	{regexp.MustCompile(`^(kubectl uncordon|uncordon the node)`), (*reading).uncordonNode},
 	{regexp.MustCompile(`^annotate .*ha-sidecar.io/unfence`), (*reading).unfence},
 	{regexp.MustCompile(`^start (the|its) machine`), (*reading).startMachine},
 	{regexp.MustCompile(`^delete (its Node|the VolumeAttachments)|machine-off=`), (*reading).wantNothingWorking},
-	{regexp.MustCompile(`^cordon |^uncordon$|^kubectl (describe|get|logs) |/paused-$|^restart the pods there whose volumes have failed`), nil},
+	{regexp.MustCompile(`^cordon |^uncordon$|^kubectl (cordon|describe|get|logs) |/paused-$|^restart the pods there whose volumes have failed`), nil},
 }
 
 func (u *untidy) readRemedies(s status.Status) {
