@@ -11,7 +11,7 @@ const (
 	spareAttacher = "set up the power fence, run the driver's controller on nodes without stateful pods, or give its attacher --reconcile-sync=87600h"
 	fenceVolume   = "if the driver's detach revokes access, declare the fence detach for the StorageClass (cluster.fences in the chart) or, beside a driver, set --fence=detach (failover.fence)"
 	declareFence  = "test the storage's fence with `kubectl ha-sidecar fence test`, and declare it in cluster.fences or the StorageClass annotation ha-sidecar.io/fence; or set --power-config (cluster.power in the chart); or, beside a driver, set --fence (failover.fence)"
-	deletePod     = "delete the pod, which needs no eviction; its volume has failed, so it is down already"
+	deletePod     = "delete the pod, since only its eviction is denied"
 	rebootNode    = "if all other nodes work, drain and reboot the node"
 	moveNow       = "to move this pod off a node that responds, cordon its node and delete the pod"
 )

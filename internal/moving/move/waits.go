@@ -85,7 +85,12 @@ var waits = []Row{
 		Remedy:     moveNow,
 		Prevention: "repair the failing nodes, and wait until the trial has ended",
 	},
-	{Reason: HoldLimit, Effect: Delays, Pages: WithLateMove, Deadline: problemAfter(time.Minute), EndsIfOff: true, EventAtOnce: true, Meaning: "as many Ready nodes are held as may be (--max-failing-nodes)", Remedy: "the pod is moved when one of these holds is released"},
+	{
+		Reason: HoldLimit, Effect: Delays, Pages: WithLateMove, Deadline: problemAfter(time.Minute), EndsIfOff: true, Action: DeletePod, EventAtOnce: true,
+		Meaning:    "as many Ready nodes are held as may be (--max-failing-nodes)",
+		Remedy:     "wait until one of these holds is released; or, " + moveNow,
+		Prevention: "the pod is moved when one of these holds is released",
+	},
 	{Reason: "NodesHeld", Effect: Delays, Pages: WithLateMove, Deadline: problemAfter(time.Minute), EventAtOnce: true, Meaning: "the nodes that could run the pod are held", Remedy: "the pod is moved when one of these holds is released"},
 	{Reason: "LastNodeForPod", Effect: Delays, Pages: WithLateMove, Deadline: problemAfter(time.Minute), EventAtOnce: true, Meaning: "the move would hold the last node that another pod can use", Remedy: "uncordon or repair another node for that pod"},
 	{Reason: "NodeOverdue", Effect: Delays, Pages: WithLateMove, Deadline: problemAfter(time.Minute), EventAtOnce: true, Meaning: "the pod could be scheduled to a node that no longer renews its Lease", Remedy: "if this lasts, cordon that node"},

@@ -12,7 +12,7 @@ const (
 	// ConfirmOff is the command that declares a machine off.
 	ConfirmOff = "kubectl ha-sidecar confirm-off"
 	// PowerTest is the command that tests a power device. It runs in ha-sidecar's pod, which has the agents.
-	PowerTest = "kubectl -n NAMESPACE exec deploy/ha-sidecar -- /ha-sidecar power test NODE --power-config=/etc/ha-sidecar/power/power.yaml"
+	PowerTest = "kubectl -n NAMESPACE exec deploy/ha-sidecar -- /ha-sidecar power test NAME --power-config=/etc/ha-sidecar/power/power.yaml"
 )
 
 // Subject is what a remedy depends on. The zero value stands for any node.
@@ -92,7 +92,11 @@ func (s Subject) declareOff() string {
 
 // EventMessage is Message for a controller, which knows too little of the node to advise confirm-off.
 func (f Finding) EventMessage(s Subject) string {
-	if row := f.Reason.Row(); row.EndsIfOff && row.Effect == Refuses && !IsChosen(f.Reason) && !s.NodeDeleted {
+	switch row := f.Reason.Row(); {
+	case row.Effect != Refuses:
+	case row.Action == DeletePod:
+		f.Remedy = f.RemedyFor(s) + "; for the next time, " + row.Prevention
+	case row.EndsIfOff && !IsChosen(f.Reason) && !s.NodeDeleted:
 		f.Remedy = Join("; ", f.RemedyFor(s), "kubectl ha-sidecar status shows the quickest safe way out")
 	}
 	return f.Message(s)

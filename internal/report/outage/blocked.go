@@ -90,7 +90,9 @@ func (o *outage) blockedAt(e explanation) time.Time {
 	case move.AtDeadline:
 		return at
 	case move.AfterLimit:
-		if hasNoEnd := row.Deadline.Then != "" && e.why.Until.IsZero(); hasNoEnd || o.relapsed {
+		hasNoEnd := row.Deadline.Then != "" && e.why.Until.IsZero()
+		failsAgain := o.relapsed && !move.IsReady(o.pod)
+		if hasNoEnd || failsAgain {
 			return o.since.Add(blockedAfter)
 		}
 		return at

@@ -111,7 +111,8 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 		if e.why.Reason == move.PowerOff && w.Reason == string(move.PowerOffDelayed) {
 			e.why = move.Finding{Reason: move.PowerOffDelayed, Detail: w.Message, Until: w.Deadline}
 		}
-		if e.why.Reason.Row().EndsIfOff || e.why.Reason == move.DetachPending {
+		// During a maintenance or a delay, it is no error that the machine reads as on.
+		if row := e.why.Reason.Row(); row.EndsIfOff && row.Pages != move.AtDeadline {
 			e.lastError = cmp.Or(e.lastError, w.LastError)
 		}
 	}

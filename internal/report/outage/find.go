@@ -38,6 +38,9 @@ func (t *Tracker) find() map[string]outage {
 			continue
 		}
 		before := last[name]
+		if before.kind == status.Stuck && o.before == status.PodScheduled {
+			before = outage{} // its wait so far had nothing to do with this failure
+		}
 		o.since, o.wait, o.excusedAt, o.patientAt = move.Earlier(o.since, before.since), before.wait, before.excusedAt, before.patientAt
 		if before.before == status.PodReady { // a successor that is hit before it is Ready does not lower the bar
 			o.before = status.PodReady
@@ -96,7 +99,8 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 func (t *Tracker) notReadySinceReturn() (waiting []outage) {
 	for _, pod := range t.unreadyPods(troubled) {
 		since := move.ReadyChangedAt(pod)
-		if t.cfg.Clock.Since(since) >= returnedWithin || wasNeverReady(pod) {
+		failsByItself := move.FailsProbes(pod) && !move.WaitsForMounts(pod)
+		if t.cfg.Clock.Since(since) >= returnedWithin || wasNeverReady(pod) || failsByItself {
 			continue
 		}
 		if state, _ := t.stateOf(pod.Spec.NodeName); state.Phase() == nodestate.Up && since.Before(state.Since) {
@@ -137,13 +141,14 @@ func (t *Tracker) waitingFor(pv *v1.PersistentVolume, f failure) (waiting []outa
 	return waiting
 }
 
-// waitingForMoves returns the successors that wait for a move which has outlasted its failure, as a fence does.
+// waitingForMoves returns the successors that wait for a move which has outlasted its failure, as a fence does, or
+// for a volume that a Ready node does not release.
 func (t *Tracker) waitingForMoves() (waiting []outage) {
-	for _, m := range t.cfg.Operations() {
+	for _, m := range slices.Concat(t.cfg.Operations(), t.cfg.Failover.Troubles().Pending()) {
 		for _, name := range m.Volumes {
 			pv, err := t.volumes.Get(name)
-			if err == nil {
-				waiting = append(waiting, t.waitingFor(pv, failure{node: m.Node, kind: status.LostPath, since: m.Since})...)
+			if err == nil && m.Node != "" {
+				waiting = append(waiting, t.waitingFor(pv, failure{node: m.Node, kind: status.LostPath, since: cmp.Or(m.Since, t.cfg.Clock.Now())})...)
 			}
 		}
 	}

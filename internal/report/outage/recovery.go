@@ -5,6 +5,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -103,8 +104,10 @@ func (t *Tracker) isEndedByKubernetes(o *outage) bool {
 	needsDetach := func(pv *v1.PersistentVolume) bool {
 		return volume.Exclusive(pv) && t.attachmentOf(pv.Name, o.node) != nil
 	}
-	isBrief := func(toleration v1.Toleration) bool {
-		return toleration.Key == v1.TaintNodeUnreachable && toleration.TolerationSeconds != nil && *toleration.TolerationSeconds <= defaultTolerationSeconds
+	unreachable := &v1.Taint{Key: v1.TaintNodeUnreachable, Effect: v1.TaintEffectNoExecute}
+	staysLonger := func(toleration v1.Toleration) bool {
+		isLong := toleration.TolerationSeconds == nil || *toleration.TolerationSeconds > defaultTolerationSeconds
+		return isLong && toleration.ToleratesTaint(klog.Background(), unreachable, true)
 	}
-	return move.IsOwnedBy(o.pod, "ReplicaSet") && slices.ContainsFunc(o.pod.Spec.Tolerations, isBrief) && !slices.ContainsFunc(volumes, needsDetach)
+	return move.IsOwnedBy(o.pod, "ReplicaSet") && !slices.ContainsFunc(o.pod.Spec.Tolerations, staysLonger) && !slices.ContainsFunc(volumes, needsDetach)
 }

@@ -1,0 +1,215 @@
+package model
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+var onlyDetach = setup{detachFence: true, noPower: true}
+
+// wantNoPageFor runs the world for a time, whether the pods run or not.
+func (w *world) wantNoPageFor(d time.Duration) {
+	w.t.Helper()
+	for end := time.Now().Add(d); time.Now().Before(end); w.run(scrapeEvery) {
+		if w.pages() {
+			w.t.Fatalf("the pager fires with %v for %+v", w.pager.firing, w.status().Instance.Outages)
+		}
+	}
+}
+
+func TestNoRemedyEndsTheQuorumOfEtcd(t *testing.T) {
+	for name, fault := range map[string]func(*world){
+		"a pod does not stop":       func(w *world) { w.wedgeKubelet(v1.ConditionTrue, 30*time.Second) },
+		"a volume is not unmounted": func(w *world) { w.wedgeKubelet(v1.ConditionTrue, 0) },
+		"the kubelet hangs":         func(w *world) { w.each(hangKubelet, "n1") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, setup{roles: stacked, noPower: true, fixedPlacement: true}, func(w *world) {
+				w.each(w.shutDown, "n0")
+				fault(w)
+				w.run(9 * time.Minute)
+				o := w.outageOf("db-1")
+				w.wantMention(o.Remedy, "node n0 is not Ready")
+				if all := fmt.Sprint(w.status()); o.Command != "" || strings.Contains(o.Remedy, "reboot") || strings.Contains(all, "is off, and run kubectl ha-sidecar confirm-off n1") {
+					t.Errorf("the outage is %+v in %s", o, all)
+				}
+			})
+		})
+	}
+}
+
+func TestNoRemedySwitchesOffAMachineWithAPodThatHasOptedOut(t *testing.T) {
+	play(t, setup{}, func(w *world) {
+		w.do(func() {
+			w.editPod("files-0", func(pod *v1.Pod) { metav1.SetMetaDataAnnotation(&pod.ObjectMeta, volume.ScopeKey, "disabled") })
+		})
+		w.each(hangKubelet, "n0")
+		w.awaitPage(2 * time.Minute)
+		if o := w.outageOf("db-0"); o.Command != "" || !strings.Contains(o.Remedy, "do not switch off node n0") {
+			t.Errorf("the outage is %+v", o)
+		}
+	})
+}
+
+func TestOutageEndsOnceTheSuccessorIsAsWellAsItsPredecessor(t *testing.T) {
+	for own, fault := range map[string]ownFault{"never Ready": failsReadiness, "a crash loop": crashLoops} {
+		for name, failure := range map[string]func(*machine){"a dead node": isolate, "a lost path": (*machine).losePaths} {
+			t.Run(own+" and "+name, func(t *testing.T) {
+				play(t, onlyDetach, func(w *world) {
+					w.do(func() { w.giveOwnFault("db-1", fault) })
+					w.run(2 * time.Minute)
+					w.each(failure, "n1")
+					w.wantNoPageFor(2 * time.Minute)
+					w.changeLeaderAndRun(30 * time.Second)
+					if in := w.status().Instance; len(in.Outages) > 0 || len(in.PastMoves) != 1 || in.PastMoves[0].Recovered.IsZero() {
+						t.Errorf("the outages are %+v after the moves %+v", in.Outages, in.PastMoves)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestSuccessorThatIsWorseThanItsPredecessorPages(t *testing.T) {
+	play(t, onlyDetach, func(w *world) {
+		w.run(time.Minute)
+		w.each(func(m *machine) { isolate(m); w.ownFaults["db-1"] = failsReadiness }, "n1")
+		w.run(2 * time.Minute)
+		w.changeLeaderAndRun(30 * time.Second)
+		w.awaitPage(6 * time.Minute)
+	})
+}
+
+func TestOutageThatEndsByItselfDoesNotPage(t *testing.T) {
+	for name, c := range map[string]struct {
+		setup setup
+		event func(*world)
+	}{
+		"a user shuts a machine down": {setup{}, func(w *world) { w.each(w.shutDown, "n1") }},
+		"a drain and a slow reboot": {onlyDetach, func(w *world) {
+			w.each(func(m *machine) { m.bootTime = 4 * time.Minute; w.maintain(m, (*world).reboot) }, "n1")
+		}},
+		"a NAS restarts": {setup{defaultLimit: true}, func(w *world) {
+			w.each(func(m *machine) { w.addShareUser("wiki-"+m.name, m.name, "share-"+m.name) }, "n1", "n2", "n3")
+			w.await("all pods run", time.Minute, w.allRun)
+			w.do(w.restartNAS)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, c.setup, func(w *world) {
+				c.event(w)
+				w.wantNoPageFor(12 * time.Minute)
+				w.await("all pods run", time.Second, w.allRun)
+			})
+		})
+	}
+}
+
+func TestWaitThatAUserHasChosenPagesAfterTenMinutes(t *testing.T) {
+	play(t, setup{file: oneDevice + "delay: 30m"}, func(w *world) {
+		w.each(hangKubelet, "n1")
+		w.wantNoPageFor(9 * time.Minute)
+		w.awaitPage(time.Minute + scrapeEvery)
+	})
+}
+
+func TestPodWithoutItsSecretOnlyWarns(t *testing.T) {
+	for name, after := range map[string]func(*machine){"nothing fails": func(*machine) {}, "it is moved off a dead node": isolate} {
+		t.Run(name, func(t *testing.T) {
+			play(t, onlyDetach, func(w *world) {
+				w.do(func() { w.addReplicas("db-typo", "n1"); w.giveOwnFault("db-typo-0", lacksSecret) })
+				w.run(2 * time.Minute)
+				w.each(after, "n1")
+				w.wantNoPageFor(11 * time.Minute)
+				w.wantGauge("ha_sidecar_overdue_waits", 1, "CannotStart")
+			})
+		})
+	}
+}
+
+func TestAttacherIsNamedFirstAndThroughout(t *testing.T) {
+	for name, trouble := range map[string]attacher{"it hangs": {down: true}, "it fails": {fails: true}} {
+		for fences, s := range map[string]setup{"detach": onlyDetach, "detach and power": {detachFence: true}} {
+			t.Run(name+" with "+fences, func(t *testing.T) {
+				play(t, s, func(w *world) {
+					w.stallDetach(trouble)
+					for i := range 12 {
+						if w.run(20 * time.Second); i == 6 && s.noPower {
+							w.each(w.taintByHand, "n1")
+						}
+						o := w.outageOf("db-1")
+						if !strings.HasPrefix(o.Message, "the attacher of") || trouble.fails != (o.LastError != "") || strings.Contains(o.Remedy+o.Command, "confirm") {
+							t.Fatalf("the outage is %+v", o)
+						}
+					}
+					w.awaitPage(0)
+					w.do(func() { w.attacher = attacher{} })
+					w.await("the pod runs", 2*time.Minute, w.allRun)
+				})
+			})
+		}
+	}
+}
+
+func TestDeniedEvictionHasItsCommandAtOnce(t *testing.T) {
+	for _, after := range []time.Duration{30 * time.Second, 5 * time.Minute} {
+		t.Run(after.String(), func(t *testing.T) {
+			play(t, onlyDetach, func(w *world) {
+				w.each(func(m *machine) { w.addBudget("db-1"); m.losePaths() }, "n1")
+				w.run(after)
+				w.wantDown("db-1", "kubectl delete pod -n ns db-1")
+				w.do(func() { w.deleteGracefully(w.pods["db-1"]) })
+				w.await("the pod runs", time.Minute, w.allRun)
+			})
+		})
+	}
+}
+
+func TestPodWithAnInTreeVolumeIsDownOnADeadNode(t *testing.T) {
+	for name, c := range map[string]struct {
+		source v1.PersistentVolumeSource
+		want   string
+	}{
+		"nfs":                                 {v1.PersistentVolumeSource{NFS: &v1.NFSVolumeSource{Server: "nas", Path: "/"}}, confirmN0},
+		"iscsi":                               {v1.PersistentVolumeSource{ISCSI: &v1.ISCSIPersistentVolumeSource{TargetPortal: "san"}}, confirmN0},
+		"a local volume can run nowhere else": {v1.PersistentVolumeSource{Local: &v1.LocalVolumeSource{Path: "/"}}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, onlyDetach, func(w *world) {
+				fakeapi.Edit(w.api, "", "files-0", func(pv *v1.PersistentVolume) { pv.Spec.PersistentVolumeSource = c.source })
+				w.each(isolate, "n0")
+				for _, d := range []time.Duration{2 * time.Minute, 5 * time.Minute} { // By then Kubernetes has deleted the pod.
+					w.run(d)
+					if o := w.outageOf("files-0"); o.Command != c.want || w.pages() != (c.want != "") {
+						t.Errorf("the outage is %+v", o)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestNoSuccessorIsPromisedForACompletedPod(t *testing.T) {
+	play(t, onlyDetach, func(w *world) {
+		w.each(func(m *machine) {
+			w.handToOperator("db-4", knownOperator, "n1")
+			w.editPod("db-4", func(pod *v1.Pod) { pod.Status.Phase = v1.PodSucceeded })
+			w.shutDown(m)
+		}, "n4")
+		w.run(30 * time.Second)
+		for range 12 {
+			if w.run(10 * time.Second); w.outageOf("db-4").Name == "" || w.outageOf("db-4").Next != "" {
+				t.Fatalf("the outage is %+v", w.outageOf("db-4"))
+			}
+		}
+		w.awaitPage(time.Minute)
+	})
+}
