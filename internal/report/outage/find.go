@@ -37,20 +37,20 @@ func (t *Tracker) find() map[string]outage {
 		if _, known := found[name]; known || !down || !t.isListed(o) {
 			continue
 		}
-		before := last[name]
-		if before.kind == status.Stuck && o.before == status.PodScheduled {
-			before = outage{} // its wait so far had nothing to do with this failure
+		earlier := last[name]
+		if earlier.kind == status.Stuck && o.before == status.PodScheduled {
+			earlier = outage{} // its wait so far had nothing to do with this failure
 		}
-		o.since, o.wait, o.excusedAt, o.patientAt = move.Earlier(o.since, before.since), before.wait, before.excusedAt, before.patientAt
-		if before.before == status.PodReady { // a successor that is hit before it is Ready does not lower the bar
-			o.before = status.PodReady
+		o.since, o.wait, o.excusedAt, o.patientAt = move.Earlier(o.since, earlier.since), earlier.wait, earlier.excusedAt, earlier.patientAt
+		if o.before == "" || earlier.before == status.PodReady { // a successor that is hit before it is Ready does not lower the bar
+			o.before = earlier.before
 		}
-		o.confirmed = cmp.Or(before.confirmed, o.confirmed, confirmed[o.node])
-		replaced := before.pod != nil && before.pod.UID != o.pod.UID
-		recovering := before.stayed || before.isSuccessor || replaced
+		o.confirmed = cmp.Or(earlier.confirmed, o.confirmed, confirmed[o.node])
+		replaced := earlier.pod != nil && earlier.pod.UID != o.pod.UID
+		recovering := earlier.stayed || earlier.isSuccessor || replaced
 		hitAgain := recovering && o.isActive() && !o.stayed && !o.isSuccessor && o.kind != status.Stuck
-		o.relapsed = before.relapsed || hitAgain
-		stillThere := !o.gone && !before.wantedAt.IsZero()
+		o.relapsed = earlier.relapsed || hitAgain
+		stillThere := !o.gone && !earlier.wantedAt.IsZero()
 		if stillThere || o.isActive() {
 			o.wantedAt = t.cfg.Clock.Now()
 		}
