@@ -57,7 +57,7 @@ var orders = []struct {
 	{regexp.MustCompile(`^annotate .*ha-sidecar.io/unfence`), (*reading).unfence},
 	{regexp.MustCompile(`^start (the|its) machine`), (*reading).startMachine},
 	{regexp.MustCompile(`^delete (its Node|the VolumeAttachments)|machine-off=`), (*reading).wantNothingWorking},
-	{regexp.MustCompile(`^cordon |^uncordon$|^kubectl (cordon|describe|get|logs) |/paused-$|^restart the pods there whose volumes have failed`), nil},
+	{regexp.MustCompile(`^cordon |^uncordon$|^kubectl (cordon|describe|get|logs|ha-sidecar status) |^restart it if it hangs$|/paused-$|^restart the pods there whose volumes have failed`), nil},
 }
 
 func (u *untidy) readRemedies(s status.Status) {
