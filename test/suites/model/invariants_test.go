@@ -53,7 +53,7 @@ func (w *world) checkOperation(op operation) {
 	case string(actionOn):
 		w.checkSwitch(actionOn, w.machine(name))
 		for _, pod := range w.podsOn(name) {
-			evicted := len(pod.Spec.Tolerations) == 0 || pod.DeletionTimestamp != nil
+			evicted := !hasOwnTolerations(pod) || pod.DeletionTimestamp != nil
 			if evicted && w.isTainted(name) && !w.mayStayBound(pod) {
 				w.violated("on %s while evicted pod %s is bound to it", name, pod.Name)
 			}

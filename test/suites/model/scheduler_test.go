@@ -41,7 +41,7 @@ func fits(pod *v1.Pod, node *v1.Node) bool {
 
 // findNode returns "" if no node fits. A pod with tolerations prefers its first node, which has its image.
 func (w *world) findNode(template *v1.Pod) string {
-	if len(template.Spec.Tolerations) > 0 && fits(template, w.nodes[template.Spec.NodeName]) {
+	if hasOwnTolerations(template) && fits(template, w.nodes[template.Spec.NodeName]) {
 		return template.Spec.NodeName
 	}
 	for i := range w.machines {

@@ -3,6 +3,7 @@ package model
 import (
 	"cmp"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -127,7 +128,7 @@ func (w *world) addDiskUser(name, node string) {
 // addReplicaSet adds a ReplicaSet with its pod, and returns the template for that pod's successors.
 func (w *world) addReplicaSet(name, node, claim string) *v1.Pod {
 	template := newPodWithClaim(name, node, "ReplicaSet", claim)
-	template.GenerateName = name + "-"
+	template.GenerateName, template.Spec.Tolerations = name+"-", defaultTolerations()
 	pod := template.DeepCopy()
 	pod.Name += "-first"
 	w.api.Add(&appsv1.ReplicaSet{
@@ -136,6 +137,20 @@ func (w *world) addReplicaSet(name, node, claim string) *v1.Pod {
 	}, pod)
 	w.readChanges()
 	return template
+}
+
+// defaultTolerations are those that the API server adds to a pod.
+func defaultTolerations() (tolerations []v1.Toleration) {
+	for _, key := range []string{v1.TaintNodeNotReady, v1.TaintNodeUnreachable} {
+		tolerations = append(tolerations, v1.Toleration{
+			Key: key, Operator: v1.TolerationOpExists, Effect: v1.TaintEffectNoExecute, TolerationSeconds: new(int64(seconds(defaultToleration))),
+		})
+	}
+	return tolerations
+}
+
+func hasOwnTolerations(pod *v1.Pod) bool {
+	return len(pod.Spec.Tolerations) > 0 && !reflect.DeepEqual(pod.Spec.Tolerations, defaultTolerations())
 }
 
 // restartNAS makes all mounts of ReadWriteMany claims stale. The mount of a new pod works, on any node.
