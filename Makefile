@@ -254,11 +254,11 @@ faults: $(RIG) $(ADDONS) $(BIN)/csi-attacher $(BIN)/snapshot-controller ## Kill 
 
 FIRST ?= 1
 HISTORIES ?= 1000
-PROPERTIES ?= TestUntidyHistories TestNeverWorseThanKubernetesAlone TestOrdinaryDaysCostNothing TestSecondFailures
+PROPERTIES ?= TestUntidyHistories TestNeverWorseThanKubernetesAlone TestOrdinaryDaysCostNothing TestSecondFailures TestOnCall
 
 # A process keeps some memory of each history, so each batch of 25 has its own.
 .PHONY: histories
-histories: ## Check in 1000 random histories each that waits end, status is true, ordinary days stop nothing and second failures are as quick (FIRST=seed)
+histories: ## Check in 1000 random histories each that waits end, status is true, pages are needed, ordinary days stop nothing and second failures are as quick (FIRST=seed)
 	CGO_ENABLED=0 $(GO) test -c -o $(BIN)/model.test ./test/suites/model
 	$(BIN)/model.test -test.run TestMoreProtection -histories $$(($(HISTORIES) / 2)) -first $(FIRST)
 	@rm -f $(BIN)/histories-*.log

@@ -45,11 +45,14 @@
 //	aftermath     a second failure, whatever became of the first node
 //	truth         W11 and W12; checked in untidy histories
 //	obedience     a user who takes each remedy literally
+//	nights        histories in which the pager must fire if and only if a person is needed
+//	responder     the user on call in those, who does what status prints
 //
 // TestRandomFaults plays random histories. TestVariants plays shorter ones several times, each time with one thing
 // added, and compares the outcomes. TestUntidyHistories also breaks what a fence needs, and judges the answers of
 // status. TestNeverWorseThanKubernetesAlone plays each history twice. TestOrdinaryDaysCostNothing plays each day with
 // each protection. TestSecondFailures plays a failure after another one, and in an untouched cluster.
+// TestOnCall leaves a failure unattended, judges the pager, and then follows status.
 // For all of them, -histories=N plays more, and -first=SEED repeats one.
 // TestAccidentAtEachPoint plays a sample of its combinations, and all with -every=1.
 //

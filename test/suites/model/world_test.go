@@ -183,6 +183,8 @@ type world struct {
 
 	// pager is used only by the scenario's goroutine.
 	pager pager
+	// afterStep, if set, runs in that goroutine after each second, without the lock.
+	afterStep func()
 
 	traceMu sync.Mutex
 	trace   strings.Builder
@@ -259,6 +261,9 @@ func (w *world) run(d time.Duration) {
 		w.do(w.step)
 		time.Sleep(time.Second)
 		synctest.Wait()
+		if w.afterStep != nil {
+			w.afterStep()
+		}
 	}
 }
 

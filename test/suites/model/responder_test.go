@@ -1,0 +1,229 @@
+package model
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// This file has the user on call, who knows only what status prints.
+
+const (
+	// commandHelpsWithin is the time of a failover. After a repair, a retry or a trial may have to come first.
+	commandHelpsWithin = rescuedWithin
+	repairHelpsWithin  = firstTrialAfter + rescuedWithin
+)
+
+// followStatus attends to the first outage that pages, until all pods run and the pager is silent.
+func (n *night) followStatus() {
+	for range 2 * len(n.record.runs) {
+		if !n.watch(longOutagePagesWithin, func() bool { return len(n.down()) == 0 || len(n.pager.current) > 0 }) {
+			n.fail("the pager is silent while %v stay down: %s", n.down(), describeOutages(n.outages()...))
+		}
+		outages := n.outages()
+		if i := slices.IndexFunc(outages, func(o status.Outage) bool { return o.Pages }); i >= 0 {
+			n.attendTo(referredTo(outages[i], outages))
+		}
+		// The other pods of the node have this long to follow.
+		recovered := len(n.down()) == 0
+		if n.watch(visibleWithin+scrapeEvery, func() bool { return false }); recovered && len(n.pager.current) == 0 {
+			return
+		}
+	}
+	n.fail("the page %v does not end, with %v down: %s", n.pager.current, n.down(), describeOutages(n.outages()...))
+}
+
+// referredTo returns the outage of the pod that a remedy says to bring back first, or else o itself.
+func referredTo(o status.Outage, outages []status.Outage) status.Outage {
+	for _, other := range outages {
+		if strings.Contains(o.Remedy, "bring pod "+namespace+"/"+other.Name+" back") {
+			return other
+		}
+	}
+	return o
+}
+
+// attendTo follows the advice for one outage, which must end by it while nothing else goes down.
+func (n *night) attendTo(o status.Outage) {
+	workload, advice, downBefore := o.Name, describeOutages(o), n.down()
+	if n.record.runs[workload] == nil {
+		workload = workload[:strings.LastIndex(workload, "-")]
+	}
+	if recent := n.record.runs[workload][max(0, n.second-seconds(visibleWithin)):]; !slices.Contains(recent, false) {
+		n.fail("a pod pages that no failure keeps down: %s", advice)
+	}
+	if n.isUp(workload) {
+		return
+	}
+	n.logf("the user follows %s", advice)
+	var hidden bool
+	within := commandHelpsWithin
+	n.do(func() {
+		hidden = n.attacherFaultIsHidden()
+		if o.Command == "" {
+			within = repairHelpsWithin
+			n.repair(o)
+			return
+		}
+		for command := range strings.SplitSeq(o.Command, " && ") {
+			n.runCommand(command, advice)
+		}
+	})
+	ended := n.watch(within, func() bool { n.wantNoHarm(downBefore, advice); return n.isUp(workload) })
+	switch {
+	case ended && o.Command == "":
+		n.totals["endedByTheRepair"]++
+	case ended:
+		n.totals["endedByTheCommand"]++
+	case hidden:
+		n.totals["adviceThatMetAHiddenFault"]++
+	default:
+		n.fail("the advice does not end the outage within %v: %s; now status shows %s", within, advice, describeOutages(n.outages()...))
+	}
+}
+
+// attacherFaultIsHidden reports whether the attacher is broken, and has had no work by which that could show.
+func (n *night) attacherFaultIsHidden() bool {
+	for _, va := range n.attachments {
+		overdue := va.DeletionTimestamp != nil && time.Since(va.DeletionTimestamp.Time) > visibleWithin
+		if overdue || va.Status.DetachError != nil {
+			return false
+		}
+	}
+	return n.attacher.down || n.attacher.fails
+}
+
+// wantNoHarm leaves out a pod that stops with its owner, and the workload that its user changes.
+func (n *night) wantNoHarm(downBefore []string, advice string) {
+	n.do(func() {
+		if !n.hasControlPlane() {
+			n.fail("the advice ends the quorum of etcd: %s", advice)
+		}
+		for _, name := range n.down() {
+			owner := n.templateOf(name).OwnerReferences[0]
+			followsOwner := owner.Kind == "Pod" && slices.Contains(downBefore, owner.Name)
+			justChanged := name == n.changed && n.second < seconds(rescuedWithin)
+			if !slices.Contains(downBefore, name) && !followsOwner && !justChanged {
+				n.fail("the advice takes pod %s down: %s", name, advice)
+			}
+		}
+	})
+}
+
+// userCommands are the commands that the user can run, each on one node or pod. They report whether they succeeded.
+var userCommands = map[*regexp.Regexp]func(n *night, name string) bool{
+	regexp.MustCompile(`^kubectl ha-sidecar confirm-off (n\d+)$`): (*night).switchOffAndConfirm,
+	regexp.MustCompile(`^kubectl cordon (n\d+)$`): func(n *night, name string) bool {
+		n.editNode(name, cordon)
+		return n.nodes[name] != nil
+	},
+	regexp.MustCompile(`^kubectl uncordon (n\d+)$`): func(n *night, name string) bool {
+		n.editNode(name, func(node *v1.Node) { node.Spec.Unschedulable = false })
+		return n.nodes[name] != nil
+	},
+	regexp.MustCompile(`^kubectl annotate node (n\d+) ha-sidecar\.io/paused-$`): func(n *night, name string) bool {
+		n.annotate(name, volume.AnnotationPaused, "")
+		return n.nodes[name] != nil
+	},
+	regexp.MustCompile(`^kubectl delete pod -n ` + namespace + ` (\S+)$`): func(n *night, name string) bool {
+		pod := n.pods[name]
+		if pod != nil {
+			n.deleteGracefully(pod)
+		}
+		return pod != nil
+	},
+}
+
+func (n *night) runCommand(command, advice string) {
+	for shape, run := range userCommands {
+		if m := shape.FindStringSubmatch(command); m != nil && run(n, m[1]) {
+			return
+		}
+	}
+	n.fail("the command %q is unknown or fails: %s", command, advice)
+}
+
+// switchOffAndConfirm makes sure that a machine is off by switching it off. Like confirm-off, it refuses a node that responds.
+func (n *night) switchOffAndConfirm(name string) bool {
+	node, m := n.nodes[name], n.machine(name)
+	if node == nil || !nodestate.Reported(node).Unknown() {
+		return false
+	}
+	if n.shutDown(m); !hasOutOfService(node) {
+		taint, _ := nodestate.ConfirmationTaint(node.Status.NodeInfo.BootID)
+		n.taintNode(m, taint)
+	}
+	return true
+}
+
+// userRepairs are what the user repairs if a remedy names it. Each gets the machines that the remedy is about.
+var userRepairs = []struct {
+	names  *regexp.Regexp
+	repair func(*night, *machine)
+}{
+	{regexp.MustCompile(`attacher|driver's controller`), func(n *night, _ *machine) { n.attacher = attacher{} }},
+	{regexp.MustCompile(`storage system|(path|connection) to the storage`), (*night).repairStorage},
+	{regexp.MustCompile(`power device`), func(n *night, m *machine) { delete(n.devices, m.name) }},
+	{regexp.MustCompile(`\b(start|repair|reboot|check) (the|its|that) (machine|node|kubelet)|\b(start|repair|reboot) node|\bbring .*back`), (*night).repairMachine},
+	{regexp.MustCompile(`\b(add|repair) a node|(other|these|failed) (control-plane )?nodes`), func(n *night, _ *machine) {
+		for _, m := range n.machines {
+			n.repairMachine(m)
+			n.uncordon(m)
+		}
+	}},
+	{regexp.MustCompile(`annotate the pod ha-sidecar\.io/allow-unsafe-volumes=true`), func(n *night, m *machine) {
+		for _, pod := range n.podsOn(m.name) {
+			n.editPod(pod.Name, func(pod *v1.Pod) { metav1.SetMetaDataAnnotation(&pod.ObjectMeta, "ha-sidecar.io/allow-unsafe-volumes", "true") })
+		}
+	}},
+}
+
+// repair mends what the remedy names, on the nodes that it names or else on that of the outage.
+func (n *night) repair(o status.Outage) {
+	nodes, understood := nodeInText.FindAllString(o.Remedy, -1), false
+	if len(nodes) == 0 {
+		nodes = []string{o.Node}
+	}
+	always, ifOff, _ := strings.Cut(o.Remedy, "if its machine is off already, run ")
+	if ifOff != "" && !n.machine(o.Node).on {
+		n.runCommand(ifOff, describeOutages(o))
+		return
+	}
+	if strings.Contains(always, "confirm-off") && n.carriesControlPlane(n.machine(o.Node)) {
+		n.fail("the remedy offers to end the quorum of etcd: %s", describeOutages(o))
+	}
+	for _, r := range userRepairs {
+		if r.names.MatchString(o.Remedy) {
+			understood = true
+			for _, name := range nodes {
+				r.repair(n, n.machine(name))
+			}
+		}
+	}
+	if !understood {
+		n.fail("there is no command, and the remedy names nothing to repair: %s", describeOutages(o))
+	}
+}
+
+func (n *night) repairStorage(*machine) {
+	n.attacher.fails = false
+	for _, m := range n.machines {
+		m.storageLost = false
+		clear(m.broken)
+	}
+}
+
+// repairMachine starts a machine that is off, and cures one that runs without a reboot.
+func (n *night) repairMachine(m *machine) {
+	m.ailments, m.leftToUser = ailments{}, false
+	clear(m.broken)
+	n.powerOn(m)
+}
