@@ -116,7 +116,7 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 		return
 	}
 	n.order, m.ordersFence = move.SwitchMachineOff, true
-	m.note(n.awaitMachineFence("node " + n.name + " does not respond, and its machine is switched off first" + n.explainStorageRefusal()))
+	m.note(n.awaitMachineFence("node " + n.name + " does not respond, and its machine must be off before its pods move" + n.explainStorageRefusal()))
 	p.chargeForSidecars(m)
 }
 

@@ -10,7 +10,7 @@ import (
 
 var failingPowerOff = status.Outage{
 	Namespace: "shop", Name: "db-0", Claims: []string{"data-db-0"}, Node: "worker-5", Failure: status.DeadNode, Since: now.Add(-5 * time.Minute),
-	Step: status.Fencing, Blocked: true, Reason: "PowerOff", Message: "the node does not respond, and its machine is switched off first",
+	Step: status.Fencing, Blocked: true, Reason: "PowerOff", Message: "the node does not respond, and its machine must be off before its pods move",
 	LastError: "fence_redfish off: connection timed out", Remedy: "check that the machine is off, and confirm that", Command: "kubectl ha-sidecar confirm-off worker-5",
 }
 

@@ -44,7 +44,7 @@ func (sc screen) showOutages(s status.Status) {
 	if others := sets.List(codes.Delete(first.Code)); len(others) > 0 {
 		sc.field(len("Add "), "Add", "-o wide for all details, and for other problems: %s", sc.paint(red, strings.Join(others, ", ")))
 	} else {
-		sc.line("Add -o wide for all details, and for the forecast.")
+		sc.line("Add -o wide for all details.")
 	}
 }
 

@@ -54,7 +54,7 @@ var waits = []Row{
 	// The way.
 	{
 		Reason: PowerOff, Effect: Delays, Pages: WithLateFence, Deadline: problemAfter(time.Minute), EndsIfOff: true, EventAtOnce: true,
-		Meaning:    "the node does not respond, and its machine is switched off first",
+		Meaning:    "the node does not respond, and its machine must be off before its pods move",
 		Remedy:     "if its power device fails, repair that",
 		Prevention: "keep the power device reachable",
 	},
@@ -140,14 +140,14 @@ var waits = []Row{
 	{Reason: "MachineNotReleased", Effect: Delays, Pages: Never, Deadline: problemAfter(5 * time.Minute), Meaning: "the record and the taint of the power fence are not removed yet", Remedy: "check what denies ha-sidecar's changes to the Node"},
 
 	// The detach fence.
-	{Reason: DetachPending, Effect: Delays, Pages: WithLateFence, Deadline: problemAfter(time.Minute), Meaning: "the driver's attacher has not detached the volume", Remedy: "read the log of the driver's attacher, and restart it if it hangs; the pod can start nowhere else until the volume is detached"},
+	{Reason: DetachPending, Effect: Delays, Pages: WithLateFence, Deadline: problemAfter(time.Minute), Meaning: "the driver's attacher has not detached the volume", Remedy: "read the log of the driver's attacher (usually the container csi-attacher of its controller), and restart it if it hangs; the pod can start nowhere else until the volume is detached"},
 	{Reason: DetachUnconfirmed, Effect: Delays, Pages: WithLateMove, Deadline: problemAfter(30 * time.Second), EndsIfOff: true, Meaning: "the attacher's finalizer is gone, but the volume is still marked as attached", Remedy: "if the storage shows the volume as detached, set status.attached of the VolumeAttachment to false"},
 
 	// The hold.
 	{Reason: HeldForMove, Effect: Delays, Pages: Never, Deadline: problemAfter(10 * time.Minute), Meaning: "volumes are still being moved off the node", Remedy: "the hold ends after that move; kubectl ha-sidecar status -A names the pods that are still down"},
 	{Reason: HeldForPowerFence, Effect: Delays, Pages: Never, Deadline: problemAfter(20 * time.Minute), Meaning: "the power fence has yet to return the node, which volumes have left", Remedy: "the hold ends when the machine has booted; if it stays off, check its console and its power device"},
 	{Reason: HeldUntilClean, Effect: Delays, Pages: Never, Deadline: problemAfter(10 * time.Minute), Action: Reboot, Meaning: "fenced volumes may still be mounted there", Remedy: "drain and reboot the node or, once it is clean, annotate it ha-sidecar.io/unfence=REASON"},
-	{Reason: HeldUntilReady, Effect: Delays, Pages: Never, Deadline: problemAfter(15 * time.Minute), Meaning: "the node is not Ready, and pods have lost their volumes there", Remedy: "repair or start its machine; if the machine is gone for good, delete the Node"},
+	{Reason: HeldUntilReady, Effect: Delays, Pages: Never, Deadline: problemAfter(15 * time.Minute), Meaning: "the node is not Ready, and volumes were moved off it", Remedy: "repair or start its machine; if the machine is gone for good, delete the Node"},
 	{Reason: HeldUntilRecovery, Effect: Delays, Pages: Never, Deadline: Deadline{After: 15 * time.Minute, SetBy: "--suspect-for"}, Meaning: "volumes have failed there", Remedy: "the hold ends by itself, usually after --suspect-for (10 minutes by default); if it lasts, check the node's path to the storage"},
 	{Reason: HeldForAddress, Effect: Delays, Pages: Never, Deadline: problemAfter(10 * time.Minute), Meaning: "the storage may refuse one of its addresses", Remedy: "the hold ends by itself when that fence is lifted"},
 	{Reason: DeletedNodeFenced, Effect: Delays, Pages: Never, Deadline: problemAfter(10 * time.Minute), Meaning: "the storage still refuses the addresses of a deleted Node", Remedy: "once its machine is off, annotate the ConfigMap of the fences ha-sidecar.io/machine-off=NODE"},

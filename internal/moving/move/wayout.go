@@ -44,7 +44,7 @@ func (s Subject) Reword(remedy string) string {
 func (f Finding) WayOut(s Subject, pod *v1.Pod) (remedy, command string) {
 	switch row := f.Reason.Row(); {
 	case row.EndsIfOff && s.Confirmable && !s.SharedDisk && s.Spared == "":
-		return "check that the machine of node " + s.Node + " is off, and only then confirm it", ConfirmOff + " " + s.Node
+		return "make sure that the machine of node " + s.Node + " is off, and only then confirm it; a machine that still runs can destroy the data", ConfirmOff + " " + s.Node
 	case row.Action == Uncordon && s.Spared == "":
 		command = "kubectl uncordon " + s.Node
 	case row.Action == Resume && s.NodePaused:
@@ -52,7 +52,7 @@ func (f Finding) WayOut(s Subject, pod *v1.Pod) (remedy, command string) {
 	case row.Action == DeletePod && pod.Spec.NodeName == s.Node && pod.DeletionTimestamp == nil:
 		command = "kubectl delete pod -n " + pod.Namespace + " " + pod.Name
 		if !s.NodeHeld {
-			command = "kubectl cordon " + s.Node + " && " + command
+			return f.RemedyFor(s) + "; the cordon keeps its successor off the node, so undo it once the volumes work there", "kubectl cordon " + s.Node + " && " + command
 		}
 	}
 	return f.RemedyFor(s), command

@@ -38,7 +38,7 @@ type explanation struct {
 	uncertain bool
 	// ofWorkload is true if a mistake in the pod's own spec can cause the wait.
 	ofWorkload bool
-	// endsWithoutUs is true if Kubernetes ends the outage within minutes, whatever the move waits for.
+	// endsWithoutUs is true if Kubernetes ends the outage within minutes, or if it ends with that of the pod's owner.
 	endsWithoutUs bool
 	// cause is what lies behind why, if that is known. It is shown in its place, and does not change the deadline.
 	cause      move.Finding
@@ -116,10 +116,14 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 			e.lastError = cmp.Or(e.lastError, w.LastError)
 		}
 	}
-	if e.step != status.Starting && e.why.Effect() != move.Refuses {
+	if e.step != status.Starting && !e.final {
 		e.cause, e.causeError = t.findLateDetach(o)
 	}
-	e.endsWithoutUs = e.step != status.Starting && e.cause.Reason == "" && t.isEndedByKubernetes(o)
+	if e.step == status.Starting {
+		e.endsWithoutUs = o.gone && move.IsOwnedBy(o.pod, "Pod")
+	} else {
+		e.endsWithoutUs = e.cause.Reason == "" && t.isEndedByKubernetes(o)
+	}
 	if e.why.Reason == move.PowerOff { // some platforms detach only from a machine that is off
 		e.causeError = cmp.Or(e.causeError, e.lastError)
 	}
