@@ -113,7 +113,7 @@ func TestPodStaysWithoutTheProofOfItsDetach(t *testing.T) {
 				w.run(30 * time.Second)
 				w.do(func() { w.kill(time.Second) })
 				w.run(2 * time.Minute)
-				if name == "the detach fails" {
+				if !strings.Contains(name, "finalizer") { // The attacher still fails, and no confirmation helps with that.
 					w.wantDown("db-1", "the log of the driver's attacher")
 				} else {
 					w.wantDown("db-1", "confirm-off")
