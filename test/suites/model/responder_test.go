@@ -17,6 +17,8 @@ import (
 // This file has the user on call, who knows only what status prints.
 
 const (
+	// readingTakes is the time between the answer of status and what the user does.
+	readingTakes = 10 * time.Second
 	// commandHelpsWithin is the time of a failover. After a repair, a retry or a trial may have to come first.
 	commandHelpsWithin = rescuedWithin
 	repairHelpsWithin  = firstTrialAfter + rescuedWithin
@@ -60,7 +62,8 @@ func (n *night) attendTo(o status.Outage) {
 	if recent := n.record.runs[workload][max(0, n.second-seconds(visibleWithin)):]; !slices.Contains(recent, false) {
 		n.fail("a pod pages that no failure keeps down: %s", advice)
 	}
-	if n.isUp(workload) {
+	// The pod may be about to start because of the previous advice.
+	if n.watch(readingTakes, func() bool { return n.isUp(workload) }) {
 		return
 	}
 	n.logf("the user follows %s", advice)
@@ -171,6 +174,7 @@ var userRepairs = []struct {
 }{
 	{regexp.MustCompile(`attacher|driver's controller`), func(n *night, _ *machine) { n.attacher = attacher{} }},
 	{regexp.MustCompile(`storage system|(path|connection) to the storage`), (*night).repairStorage},
+	{regexp.MustCompile(`(^|[,;:] (or |and |then )?)reboot (it|(the |that )?node)`), func(n *night, m *machine) { n.reboot(m) }},
 	{regexp.MustCompile(`power device`), func(n *night, m *machine) { delete(n.devices, m.name) }},
 	{regexp.MustCompile(`\b(start|repair|reboot|check) (the|its|that) (machine|node|kubelet)|\b(start|repair|reboot) node|\bbring .*back`), (*night).repairMachine},
 	{regexp.MustCompile(`\b(add|repair) a node|(other|these|failed) (control-plane )?nodes`), func(n *night, _ *machine) {
