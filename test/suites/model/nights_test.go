@@ -50,8 +50,24 @@ type night struct {
 // TestOnCall leaves each history unattended, judges the pager, and then follows status. It plays a history that has
 // paged again, and follows status at the first page.
 func TestOnCall(t *testing.T) {
+	var seeds []uint64
+	for i := range *histories {
+		seeds = append(seeds, *firstSeed+i)
+	}
+	logTotals(t, playNights(t, seeds...))
+}
+
+// None of the first seeds pages. These have two hung members of etcd, a failing detach and a disruption budget.
+func TestAdviceEndsOutagesThatPage(t *testing.T) {
+	if totals := playNights(t, 23, 49, 111); totals["endedByTheCommand"] == 0 || totals["endedByTheRepair"] == 0 {
+		t.Errorf("these seeds no longer try both a command and a repair: %v", totals)
+	}
+}
+
+func playNights(t *testing.T, seeds ...uint64) map[string]int {
+	t.Helper()
 	totals := map[string]int{}
-	for seed := *firstSeed; seed < *firstSeed+*histories; seed++ {
+	for _, seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			var paged bool
 			totals["nights"]++
@@ -70,7 +86,7 @@ func TestOnCall(t *testing.T) {
 			}
 		})
 	}
-	logTotals(t, totals)
+	return totals
 }
 
 func playNight(t *testing.T, seed uint64, totals map[string]int, attend func(*night)) {

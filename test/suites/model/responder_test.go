@@ -185,7 +185,9 @@ var userRepairs = []struct {
 	}},
 	{regexp.MustCompile(`annotate the pod ha-sidecar\.io/allow-unsafe-volumes=true`), func(n *night, m *machine) {
 		for _, pod := range n.podsOn(m.name) {
-			n.editPod(pod.Name, func(pod *v1.Pod) { metav1.SetMetaDataAnnotation(&pod.ObjectMeta, "ha-sidecar.io/allow-unsafe-volumes", "true") })
+			n.editPod(pod.Name, func(pod *v1.Pod) {
+				metav1.SetMetaDataAnnotation(&pod.ObjectMeta, "ha-sidecar.io/allow-unsafe-volumes", "true")
+			})
 		}
 	}},
 }
