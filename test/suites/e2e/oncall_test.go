@@ -63,7 +63,7 @@ func onCallWithStuckAttacher(t *testing.T) {
 		pod := w.Pod(rig.Namespace, user.pod.Name)
 		return pod != nil && pod.UID != user.pod.UID && pod.Spec.NodeName != ""
 	})
-	user.awaitPage(ctx, "DetachPending", "stuck-attacher-confirmed-off")
+	user.awaitPage(ctx, "DetachPending", "stuck-attacher")
 
 	rig.Must(t, w.StartUpstream(ctx, "csi-attacher"))
 	user.awaitRecovery(ctx)
@@ -127,7 +127,12 @@ func (u onCall) awaitPage(ctx context.Context, reason, golden string) string {
 	})
 	path := filepath.Join("testdata", "oncall", golden+".txt")
 	if *rewrite {
-		rig.Must(u.t, os.WriteFile(path, []byte(normalizeScreen(u.readScreen(ctx))), 0o644))
+		var before, now string
+		u.poll(ctx, "the same screen twice", func() bool {
+			before, now = now, normalizeScreen(u.readScreen(ctx))
+			return before == now
+		})
+		rig.Must(u.t, os.WriteFile(path, []byte(now), 0o644))
 	}
 	want, err := os.ReadFile(path)
 	rig.Must(u.t, err)
@@ -162,6 +167,8 @@ var screenVariables = []struct {
 	{regexp.MustCompile(`pvc-[0-9a-f-]{36}`), "VOLUME"},
 	{regexp.MustCompile(`127\.0\.0\.1:\d+`), "ADDRESS"},
 	{regexp.MustCompile(`\b(\d+[hms])+\b`), "TIME"},
+	// The step changes a few seconds after confirm-off.
+	{regexp.MustCompile(`\w+(, blocked \(DetachPending\))`), "STEP$1"},
 	// The footer lists problems that each appear after their own delay.
 	{regexp.MustCompile(`(?s)(Add -o wide for all details).*`), "$1 ...\n"},
 }
@@ -189,9 +196,7 @@ func (u onCall) run(ctx context.Context, line string) {
 	for command := range strings.SplitSeq(line, "&&") {
 		args := strings.Fields(command)
 		if args[1] == "ha-sidecar" {
-			screen := u.runPlugin(ctx, u.t, append(args[2:], "--yes")...)
-			u.t.Logf("%s\n%s", args, screen.Text)
-			screen.Want(u.t, 0)
+			u.runPlugin(ctx, u.t, append(args[2:], "--yes")...).Want(u.t, 0)
 			continue
 		}
 		out, err := u.Cluster.Command(ctx, args...).CombinedOutput()
