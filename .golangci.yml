@@ -150,14 +150,14 @@ linters:
       # These stand in for kube-controller-manager and the kubelet, which write the condition and the Lease.
       - {path: ^pkg/(nodecontroller|kri)/, linters: [forbidigo], text: NodeReady|RenewTime}
       # These read the Leases of leader election.
-      - {path: '^internal/(election/leader/|election/coverage/leases\.go|report/dependency/(attachers|networkfence|terms)\.go|cli/initcmd/cluster\.go|cli/statuscmd/discover\.go)', linters: [forbidigo], text: RenewTime}
+      - {path: '^internal/(election/(leader|attachers)/|election/coverage/leases\.go|report/dependency/networkfence\.go|fence/detachfence/terms\.go|cli/initcmd/cluster\.go|cli/statuscmd/discover\.go)', linters: [forbidigo], text: RenewTime}
       # Only move decides about an opt-out and a shared disk. The others name, check or set an annotation, or sort volumes for a proof.
       - {path: '^(internal/moving/move|test)/|_test\.go$', linters: [forbidigo], text: ask move.Reader}
       - {path: '^(pkg/failover/handlers|internal/report/(survey/annotations|dependency/drivers)|internal/cli/fencetest/(cleanup|scratch)|internal/fence/classfence/sort)\.go$', linters: [forbidigo], text: ask move.Reader}
       # hacontroller without a plan has no caches of claims and classes.
       - {path: ^pkg/hacontroller/rule\.go, linters: [forbidigo], text: LooksLikeSharedDisk}
       # The others ask about other pods: a sidecar, a webhook, the control plane, or a mount that has not failed yet.
-      - {path: '^(internal/(moving/move|base/kube|cli/statuscmd|report/dependency)|pkg/kri|test)/|^pkg/(health/mounts|powerfence/controlplane)\.go$|_test\.go$', linters: [forbidigo], text: how far the successor is}
+      - {path: '^(internal/(moving/move|base/kube|cli/statuscmd|node/controlplane|report/dependency)|pkg/kri|test)/|^pkg/health/mounts\.go$|_test\.go$', linters: [forbidigo], text: how far the successor is}
       # Only budget turns a setting into a number of nodes. The others check its spelling or show the number, and kri reads ports.
       - {path: '^(internal/moving/budget|pkg/kri|test)/|^(pkg/failover/(config|compat|events|metrics|status)|internal/cli/statuscmd/screen)\.go$|_test\.go$', linters: [forbidigo], text: for the limit}
       # The fences, the row of each in app, and the format of the network fence's record.
