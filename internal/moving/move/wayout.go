@@ -72,8 +72,8 @@ func (f Finding) RemedyFor(s Subject) string {
 	case !s.Confirmable && !s.NodeDeleted:
 		return remedy
 	case s.Spared != "":
-		remedy = Join("; ", remedy, "do not switch off node "+s.Node+", because "+s.Spared)
-		return remedy + "; if its machine is off already, " + s.declareOff()
+		remedy = cmp.Or(f.Remedy, "repair the node without stopping it")
+		return "do not switch off node " + s.Node + ", because " + s.Spared + "; " + remedy + "; if its machine is off already, " + s.declareOff()
 	}
 	return Join("; or ", remedy, "make sure that the machine is off, and "+s.declareOff())
 }

@@ -116,7 +116,13 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 			e.lastError = cmp.Or(e.lastError, w.LastError)
 		}
 	}
-	if e.step != status.Starting && !e.final {
+	return t.addCause(o, e)
+}
+
+// addCause adds what decides the outage's end, whatever its move waits for.
+func (t *Tracker) addCause(o *outage, e explanation) explanation {
+	needsDetach := e.step != status.Starting || e.why.Reason == move.AwaitingAttach
+	if needsDetach && !e.final {
 		e.cause, e.causeError = t.findLateDetach(o)
 	}
 	if e.step == status.Starting {

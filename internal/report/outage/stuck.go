@@ -78,7 +78,7 @@ func (t *Tracker) explainStart(pod *v1.Pod) explanation {
 			continue
 		}
 		va := t.attachmentOf(pv.Name, node)
-		if va != nil && va.Status.Attached {
+		if va != nil && va.Status.Attached && va.DeletionTimestamp == nil {
 			continue
 		}
 		detail := fmt.Sprintf("the pod waits for PersistentVolume %s to be attached to node %s", pv.Name, node)

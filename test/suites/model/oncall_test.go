@@ -7,6 +7,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -211,5 +212,17 @@ func TestNoSuccessorIsPromisedForACompletedPod(t *testing.T) {
 			}
 		}
 		w.awaitPage(time.Minute)
+	})
+}
+
+func TestPodThatWaitsForADetachFromItsOwnNodePages(t *testing.T) {
+	play(t, setup{detachFence: true, noPower: true, fixedPlacement: true}, func(w *world) {
+		w.each(func(m *machine) {
+			w.attacher.down, m.neverMounts = true, true
+			w.forceDelete("db-4")
+			w.editAttachment("db-4", func(va *storagev1.VolumeAttachment) { va.DeletionTimestamp = new(metav1.Now()) })
+		}, "n4")
+		w.awaitPage(pagesWithin)
+		w.wantDown("db-4", "the log of the driver's attacher")
 	})
 }
