@@ -40,6 +40,7 @@ func TestVersion1IsUnchanged(t *testing.T) {
 	fmt.Fprintln(&got, Moves, Delayed, Blocked, Unknown)
 	fmt.Fprintln(&got, Eviction, Fence, PowerFence, MachineOff)
 	fmt.Fprintln(&got, LostPath, DeadNode)
+	fmt.Fprintln(&got, PodScheduled, PodStarted, PodReady)
 	fmt.Fprintln(&got, Waiting, Refused, Observed, Holding, Evicting, Fencing, Deleting, Detaching)
 	fmt.Fprintln(&got, NoLeader, NoEndpoint, Unreachable, TooOld, OneReplica, LeaseBlocked, NotEnforcing, MissingPermission, FenceUnusable, UnknownDriver)
 	fmt.Fprintln(&got, PowerDeviceUnreachable, TimeoutExceedsDrain, HoldNotTolerated, UnknownAnnotation, MisplacedAnnotation, InvalidAnnotation)
