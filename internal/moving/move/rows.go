@@ -99,7 +99,7 @@ var rows = slices.Concat(waits, []Row{
 	},
 	{
 		Reason: AttacherMayThaw, Effect: Refuses, Pages: AtOnce, EndsIfOff: true,
-		Meaning:    "the driver's leading attacher may be frozen with a failed node, and would undo the detach when it thaws",
+		Meaning:    "the driver's active attacher may be frozen with a failed node, and would undo the detach when it resumes",
 		Remedy:     "for the next time, " + spareAttacher,
 		Prevention: spareAttacher,
 	},

@@ -58,7 +58,7 @@ var waits = []Row{
 		Remedy:     "if its power device fails, repair that",
 		Prevention: "keep the power device reachable",
 	},
-	{Reason: SidecarFirst, Effect: Delays, Pages: WithLateMove, Deadline: endsAfter("the patience of that fence", "the machine is switched off"), EndsIfOff: true, Meaning: "the ha-sidecar beside the driver may fence the volume, which spares the machine"},
+	{Reason: SidecarFirst, Effect: Delays, Pages: WithLateMove, Deadline: endsAfter("the timeout of that fence", "the machine is switched off"), EndsIfOff: true, Meaning: "the ha-sidecar beside the driver may fence the volume, which spares the machine"},
 	{Reason: BeingStopped, Effect: Delays, Pages: AtDeadline, Deadline: endsAfter("its grace period and 30s", "the pod counts as stuck, and is fenced"), Meaning: "the kubelet is stopping the pod"},
 	{Reason: "Detaching", Effect: Delays, Pages: WithLateMove, Deadline: endsAfter("30s, or 6m if the failure is not confirmed", "the volume is fenced"), Meaning: "the volume's pods are gone, and Kubernetes still has time to detach it"},
 

@@ -18,8 +18,8 @@ const (
 // Subject is what a remedy depends on. The zero value stands for any node.
 type Subject struct {
 	Node string
-	// Confirmable is true if confirm-off would accept the node, and change something. Only status finds that out, together
-	// with the next two fields, so no event advises switching off the machine of a Node.
+	// Confirmable is true if confirm-off would accept the node, and change something. Only status sets it, so no event
+	// advises that command.
 	Confirmable bool
 	// Spared is why the machine must not be switched off, or "".
 	Spared string
@@ -58,14 +58,15 @@ func (f Finding) WayOut(s Subject, pod *v1.Pod) (remedy, command string) {
 	return f.RemedyFor(s), command
 }
 
-// RemedyFor returns all that a user can do on a node. It spares the machines that the power fence spares.
+// RemedyFor returns all that a user can do on a node. It leaves out the steps that Spared or FailedPeer forbid.
 func (f Finding) RemedyFor(s Subject) string {
 	row := f.Reason.Row()
 	remedy := s.Reword(cmp.Or(f.Remedy, row.Remedy))
 	if row.Action == Reboot && s.FailedPeer != "" {
 		remedy = "first repair the control plane, where " + s.FailedPeer + "; until then node " + s.Node + " must keep running, or etcd may lose its quorum"
 	}
-	if !row.EndsIfOff {
+	// A machine that is rebooting or in maintenance keeps its time to return. WayOut offers confirm-off after that.
+	if !row.EndsIfOff || row.Pages == AtDeadline {
 		return remedy
 	}
 	switch {

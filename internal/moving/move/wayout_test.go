@@ -49,3 +49,11 @@ func TestNoWayOutStopsAMachineThatTheControlPlaneNeeds(t *testing.T) {
 		}
 	}
 }
+
+func TestNoWaitAdvisesStoppingAMachineThatHasTimeToReturn(t *testing.T) {
+	for _, r := range []Reason{PowerOffDelayed, Maintenance, AwaitingReconnect} {
+		if remedy := (Finding{Reason: r}).RemedyFor(Subject{Node: "n1", Confirmable: true}); strings.Contains(remedy, ConfirmOff) {
+			t.Errorf("%s: %s", r, remedy)
+		}
+	}
+}

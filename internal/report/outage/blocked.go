@@ -8,7 +8,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// An outage is blocked once it needs a person, and that fires the pager. The row of its reason says when that is.
+// The row of its reason says when an outage is blocked. It then pages, unless nothing has failed or it will end by itself.
 
 const (
 	// blockedAfter is how long after a failure its fence is late. That leaves time for a scrape within two minutes.

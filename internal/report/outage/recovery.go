@@ -38,13 +38,13 @@ func (f failure) hit(pod *v1.Pod) outage {
 	return outage{failure: f, pod: pod}
 }
 
-// wasNeverReady is for a pod that is not Ready now.
+// wasNeverReady reports whether a pod that is not Ready has been so since its kubelet first reported it.
 func wasNeverReady(pod *v1.Pod) bool {
 	scheduledAt := latest(pod.CreationTimestamp.Time, conditionOf(pod, v1.PodScheduled).LastTransitionTime.Time)
 	return !move.PassesProbes(pod) && move.ReadyChangedAt(pod).Sub(scheduledAt) < firstReportWithin
 }
 
-// isAsWell reports whether a pod has reached a state. Of a predecessor that no leader has seen, only the start is assumed.
+// isAsWell reports whether a pod has reached a state. If the state is unknown, the pod only has to start.
 func isAsWell(pod *v1.Pod, before status.PodState) bool {
 	switch before {
 	case status.PodReady:
