@@ -232,18 +232,10 @@ func checkAllPauses(s situation, m *plannedMove) (findings move.Findings) {
 	return findings
 }
 
-// vetoOf returns the opt-out by which a pod keeps its machine on, or zero.
-func vetoOf(c *clusterView, pod *v1.Pod) move.Objection {
-	if kube.Finished(pod) || !c.reader().MayVetoFence(pod) {
-		return move.Objection{}
-	}
-	return move.CheckOwnScope(pod)
-}
-
 // checkVeto spares the machine of a pod that has itself opted out, such as a storage daemon without a claim.
 func checkVeto(s situation, m *plannedMove) move.Findings {
 	for _, p := range m.node.pods {
-		if optOut := vetoOf(s.clusterView, p.pod); optOut.Reason != "" {
+		if optOut := s.reader().VetoOf(p.pod); optOut.Reason != "" {
 			return move.Findings{{Reason: move.NeighbourOptedOut, Detail: cutsOff(optOut)}}
 		}
 	}
@@ -254,7 +246,7 @@ func checkVeto(s situation, m *plannedMove) move.Findings {
 func checkTaintVeto(s situation, m *plannedMove) move.Findings {
 	taint := nodestate.FenceTaint(m.node.state.BootID, s.now)
 	for _, p := range m.node.pods {
-		optOut := vetoOf(s.clusterView, p.pod)
+		optOut := s.reader().VetoOf(p.pod)
 		if optOut.Reason == "" || p.pod.DeletionTimestamp != nil {
 			continue
 		}
@@ -263,16 +255,4 @@ func checkTaintVeto(s situation, m *plannedMove) move.Findings {
 		}
 	}
 	return nil
-}
-
-// whySpared returns why no remedy may advise switching off the machine, as far as a plan knows, or "".
-func (n *nodePlan) whySpared(c *clusterView) string {
-	switch {
-	case n.state.Responds():
-	case slices.ContainsFunc(n.pods, func(p *podView) bool { return vetoOf(c, p.pod).Reason != "" }):
-		return "a pod there has opted out"
-	case n.state.ShowsLife && c.Memory.Breaker.Open:
-		return "it still answers while several nodes fail, so its pods probably work"
-	}
-	return ""
 }

@@ -72,7 +72,9 @@ func newNodePlan(c *clusterView, name string, fences []volume.FenceOffer) *nodeP
 	n.lostStorage = n.hasLostStorage(c)
 	n.chooseWays(c)
 	n.subject = move.Subject{Node: name, Sidecar: !c.drivers.IsCluster(), NodeDeleted: n.state.Deleted(), SharedDisk: slices.ContainsFunc(n.pods, (*podView).scatters)}
-	n.subject.Spared = n.whySpared(c)
+	if !n.state.Responds() && n.state.ShowsLife && c.Memory.Breaker.Open {
+		n.subject.Spared = "it still answers while several nodes fail, so its pods probably work"
+	}
 	return n
 }
 

@@ -38,8 +38,9 @@ type volumePlan struct {
 	// findings end with those of the move.
 	findings move.Findings
 	// move is nil if none was considered. Volumes that fail together share it.
-	move *plannedMove
-	due  time.Time
+	move    *plannedMove
+	outlook move.Outlook
+	due     time.Time
 }
 
 // planner makes one plan. It alone changes anything: the steps only return their findings.
@@ -81,6 +82,7 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 			result.due = move.Earlier(result.due, vol.due)
 		}
 	}
+	addOutlooks(p.situation, result.volumes)
 	p.planReboots()
 	result.due = move.Earlier(result.due, move.Earlier(p.endMountHolds(), p.nextPoll()))
 	result.memory = memoryOf(c.drivers, b.Close(), p.cleared, p.idle)

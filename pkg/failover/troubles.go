@@ -33,7 +33,7 @@ func (c *Controller) troublesOf(p plan) move.Troubles {
 			t = c.troubleOf(p, p.nodes[node])
 		}
 		if step, pending := vol.pendingStep(c.cfg.Mode); pending {
-			m := move.Progress{Move: status.Move{Node: node, Step: step}, Why: vol.findings.Primary()}
+			m := move.Progress{Move: status.Move{Node: node, Step: step}, Why: vol.findings.Primary(), Outlook: vol.outlook}
 			m.Pods, m.Volumes = c.affectedBy(vol)
 			t.Pending = append(t.Pending, m)
 		}

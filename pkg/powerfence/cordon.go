@@ -49,7 +49,7 @@ func (c *Controller) readPower(ctx context.Context, node nodeWithLease, p *progr
 	m := methods[(p.attempts-1)%len(methods)]
 	switch err := c.verifyOwnOff(ctx, t, node.Node, m); {
 	case errors.Is(err, errReadsOn):
-		c.waits.setError(node.Name, err.Error())
+		c.waits.setError(node.Name, "") // a machine in maintenance may well be on
 		return nil
 	case err != nil:
 		return fmt.Errorf("reading whether the machine is off: %w", err)

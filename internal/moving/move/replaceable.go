@@ -24,7 +24,12 @@ func IsReplaceable(pod *v1.Pod) bool {
 	if kube.OnlyNode(pod) != "" {
 		return false // no other node could run its successor, and the hold would keep that off this one
 	}
-	return IsOwnedBy(pod, "ReplicaSet") && !hasLastingVolume(pod) && !slices.ContainsFunc(pod.Spec.Tolerations, outlastsDefault)
+	return IsReplacedByKubernetes(pod) && !hasLastingVolume(pod)
+}
+
+// IsReplacedByKubernetes reports whether a pod gets a successor within five minutes after its node became unreachable.
+func IsReplacedByKubernetes(pod *v1.Pod) bool {
+	return IsOwnedBy(pod, "ReplicaSet") && !slices.ContainsFunc(pod.Spec.Tolerations, outlastsDefault)
 }
 
 // hasLastingVolume reports whether a pod has a claim, or can write to another volume that outlives it and is not

@@ -46,6 +46,7 @@ const (
 	Uncordon
 	Resume
 	Reboot
+	AddNode
 )
 
 // Row has all that depends on a reason. Events, status, the pager and docs/reference/reasons.md are made from the rows.

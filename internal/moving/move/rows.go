@@ -57,7 +57,7 @@ var rows = slices.Concat(waits, []Row{
 	{Reason: Ownerless, Effect: Refuses, Pages: AtOnce, Meaning: "no controller would recreate the pod", Remedy: "annotate it ha-sidecar.io/allow-ownerless=true to have it deleted anyway"},
 	{Reason: "OwnerlessAllowed", Effect: Permits, Pages: Never, Meaning: "the pod has no controller, and is annotated to allow its permanent deletion"},
 	{Reason: SharedVolume, Effect: Refuses, Pages: AtOnce, EndsIfOff: true, Meaning: "the pod shares a volume that only one node may write with a pod that stays", Remedy: "see the events of that pod"},
-	{Reason: "NowhereToGo", Effect: Refuses, Pages: AtOnce, Meaning: "no other node can run the pod", Remedy: "add, uncordon or repair a node that fits the pod and reaches its volumes"},
+	{Reason: "NowhereToGo", Effect: Refuses, Pages: AtOnce, Action: AddNode, Meaning: "no other node can run the pod", Remedy: "add, uncordon or repair a node that fits the pod and reaches its volumes"},
 	{Reason: StaysPending, Effect: Refuses, Pages: AtOnce, Meaning: "the pod would be deleted, but no node can run it beside the other pods of its failed node", Remedy: "add capacity for the pods of one node"},
 	{Reason: ToleratesHold, Effect: Refuses, Pages: AtOnce, Meaning: "the pod tolerates the hold, so its successor could be scheduled to the failed node", Remedy: "limit the pod's tolerations to the keys that it needs"},
 	{

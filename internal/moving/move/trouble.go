@@ -65,7 +65,16 @@ type Progress struct {
 	// Move has the last error as its message, and a reason only where a release spelled it differently.
 	status.Move
 	// Why is what the step waits for, or zero.
-	Why Finding
+	Why     Finding
+	Outlook Outlook
+}
+
+// Outlook is what is known about a move beyond its first obstacle.
+type Outlook struct {
+	// NextObstacle would keep the pods down even if a user removed the first one. It is zero if none is known.
+	NextObstacle Finding
+	// EndsByItself is true if the pods are expected to run again without a person.
+	EndsByItself bool
 }
 
 // Word returns the move as ha-sidecar status shows it.

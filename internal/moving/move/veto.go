@@ -5,6 +5,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -16,4 +17,12 @@ func IgnoresVeto(value string) bool { return strings.EqualFold(strings.TrimSpace
 func (r Reader) MayVetoFence(pod *v1.Pod) bool {
 	namespace := r.Namespace(pod.Namespace)
 	return namespace == nil || !IgnoresVeto(namespace.Annotations[volume.AnnotationFenceVeto])
+}
+
+// VetoOf returns the opt-out by which a pod keeps its machine from being switched off, or zero.
+func (r Reader) VetoOf(pod *v1.Pod) Objection {
+	if kube.Finished(pod) || !r.MayVetoFence(pod) {
+		return Objection{}
+	}
+	return CheckOwnScope(pod)
 }

@@ -24,8 +24,10 @@ type Subject struct {
 	// Spared is why the machine must not be switched off, or "".
 	Spared string
 	// FailedPeer is what is wrong with another member of the control plane, if the node is one.
-	FailedPeer                        string
-	NodeHeld, NodePaused, NodeDeleted bool
+	FailedPeer                                      string
+	NodeHeld, NodePaused, NodeCordoned, NodeDeleted bool
+	// NodeFenced is true if the node's hold lasts until its old mounts are gone.
+	NodeFenced bool
 	// SharedDisk is true if pods of the node share a disk filesystem that Kubernetes would mount twice.
 	SharedDisk bool
 	// Sidecar is true if ha-sidecar runs beside a driver.
@@ -40,10 +42,23 @@ func (s Subject) Reword(remedy string) string {
 	return remedy
 }
 
+// whyKeptOn is Spared, or else a pause or a cordon, by which a user has asked to leave the machine alone.
+func (s Subject) whyKeptOn() string {
+	switch {
+	case s.Spared != "":
+		return s.Spared
+	case s.NodePaused:
+		return "failover is paused for it"
+	case s.NodeCordoned:
+		return "it is cordoned, which suggests maintenance"
+	}
+	return ""
+}
+
 // WayOut returns the remedy of a pod's outage, and its one command if there is one. No command stops a pod that works.
 func (f Finding) WayOut(s Subject, pod *v1.Pod) (remedy, command string) {
 	switch row := f.Reason.Row(); {
-	case row.EndsIfOff && s.Confirmable && !s.SharedDisk && s.Spared == "":
+	case row.EndsIfOff && s.Confirmable && !s.SharedDisk && s.whyKeptOn() == "":
 		return "make sure that the machine of node " + s.Node + " is off, and only then confirm it; a machine that still runs can destroy the data", ConfirmOff + " " + s.Node
 	case row.Action == Uncordon && s.Spared == "":
 		command = "kubectl uncordon " + s.Node
@@ -65,16 +80,19 @@ func (f Finding) RemedyFor(s Subject) string {
 	if row.Action == Reboot && s.FailedPeer != "" {
 		remedy = "first repair the control plane, where " + s.FailedPeer + "; until then node " + s.Node + " must keep running, or etcd may lose its quorum"
 	}
-	// A machine that is rebooting or in maintenance keeps its time to return. WayOut offers confirm-off after that.
+	if row.Action == AddNode && s.NodeFenced {
+		remedy += "; if only node " + s.Node + " fits, end its hold as well: " + Finding{Reason: HeldUntilClean}.RemedyFor(s)
+	}
+	// A machine that is rebooting or in maintenance keeps its time to return.
 	if !row.EndsIfOff || row.Pages == AtDeadline {
 		return remedy
 	}
 	switch {
 	case !s.Confirmable && !s.NodeDeleted:
 		return remedy
-	case s.Spared != "":
+	case s.whyKeptOn() != "":
 		remedy = cmp.Or(f.Remedy, "repair the node without stopping it")
-		return "do not switch off node " + s.Node + ", because " + s.Spared + "; " + remedy + "; if its machine is off already, " + s.declareOff()
+		return "do not switch off node " + s.Node + ", because " + s.whyKeptOn() + "; " + remedy + "; if its machine is off already, " + s.declareOff()
 	}
 	return Join("; or ", remedy, "make sure that the machine is off, and "+s.declareOff())
 }

@@ -40,8 +40,12 @@ func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane
 	_, fits := nodestate.ConfirmationTaint(state.BootID)
 	s.Confirmable = silent && fits && !nodestate.DeclaresOff(node)
 	_, s.NodePaused = kube.Paused(node)
-	s.NodeHeld = hold.IsTainted(node, t.cfg.Drivers.Name())
+	held := hold.Of(node, t.cfg.Drivers.Name())
+	s.NodeCordoned, s.NodeHeld, s.NodeFenced = node.Spec.Unschedulable, held.Tainted, len(held.FencedThisBoot()) > 0
 	s.Spared, s.FailedPeer = cmp.Or(plane.WhyNeeded(name), record.Subject.Spared), plane.FailedPeer(name)
+	if slices.ContainsFunc(t.allPodsOn(name), func(pod *v1.Pod) bool { return t.reader.VetoOf(pod).Reason != "" }) {
+		s.Spared = cmp.Or(s.Spared, "a pod there has opted out")
+	}
 	return s
 }
 

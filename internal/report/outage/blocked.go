@@ -49,7 +49,9 @@ func (o *outage) describe(e explanation, subject move.Subject, now time.Time) st
 	if pages != move.WithLateFence {
 		o.excusedAt = now
 	}
-	if pages == move.AtDeadline || pages == move.AfterLimit || o.patientAt.IsZero() {
+	notBegun := e.step == status.Waiting || e.step == status.Refused
+	expected := notBegun && e.EndsByItself
+	if pages == move.AtDeadline || pages == move.AfterLimit || expected || o.patientAt.IsZero() {
 		o.patientAt = now
 	}
 	deadline := o.blockedAt(e)
@@ -57,7 +59,7 @@ func (o *outage) describe(e explanation, subject move.Subject, now time.Time) st
 	out.Blocked = isLong || !now.Before(deadline)
 	switch {
 	case o.kind == status.Stuck && e.ofWorkload: // nothing has failed
-	case e.endsWithoutUs:
+	case e.EndsByItself:
 		out.Pages = isLong
 	default:
 		out.Pages = out.Blocked
@@ -67,7 +69,14 @@ func (o *outage) describe(e explanation, subject move.Subject, now time.Time) st
 		out.Reason, out.Message, out.LastError = string(e.why.Reason), e.why.Explanation(), e.lastError
 		o.wait.Remedy = e.why.RemedyFor(subject)
 	}
-	if out.Blocked || pages == move.AfterLimit || e.why.Reason.Row().Action == move.DeletePod {
+	switch {
+	case out.Blocked && e.NextObstacle.Reason != "" && e.NextObstacle.Reason != e.why.Reason: // no single command helps
+		out.Message += ". Also, " + e.NextObstacle.Explanation()
+		out.Remedy = e.NextObstacle.RemedyFor(subject)
+		if !subject.Confirmable {
+			out.Remedy = move.Join("; also ", out.Remedy, e.why.RemedyFor(subject))
+		}
+	case out.Blocked, e.cause.Reason != "", pages == move.AfterLimit, e.why.Reason.Row().Action == move.DeletePod:
 		out.Remedy, out.Command = e.why.WayOut(subject, o.pod)
 	}
 	if !out.Blocked && o.expectsProgress(e) {
@@ -99,6 +108,9 @@ func (o *outage) blockedAt(e explanation) time.Time {
 	case move.WithLateFence:
 		at = move.Earlier(at, latest(o.since.Add(blockedAfter), o.excusedAt.Add(excusedFor), e.fencedAt.Add(move.StepFencing.Deadline().After)))
 	case move.WithLateMove:
+		if e.uncertain {
+			at = move.Earlier(at, latest(o.since.Add(endsWithin), o.patientAt.Add(excusedFor)))
+		}
 	}
 	return move.Earlier(at, latest(o.since.Add(endsWithin), o.patientAt.Add(blockedAfter)))
 }

@@ -38,8 +38,7 @@ type explanation struct {
 	uncertain bool
 	// ofWorkload is true if a mistake in the pod's own spec can cause the wait.
 	ofWorkload bool
-	// endsWithoutUs is true if Kubernetes ends the outage within minutes, or if it ends with that of the pod's owner.
-	endsWithoutUs bool
+	move.Outlook
 	// cause is what lies behind why, if that is known. It is shown in its place, and does not change the deadline.
 	cause      move.Finding
 	causeError string
@@ -96,9 +95,9 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 	case m.Step == status.Observed:
 		e.step, e.why = m.Step, move.Finding{Reason: move.OnlyObserving, Detail: e.why.Detail}
 	case m.Step == status.Refused && a.switchesOff:
-		e = explanation{step: status.Waiting}.because(move.PowerOff, "")
+		e = explanation{step: status.Waiting, Outlook: m.Outlook}.because(move.PowerOff, "")
 	case m.Why.Reason != "":
-		e = explanation{step: m.Step, why: m.Why}
+		e = explanation{step: m.Step, why: m.Why, Outlook: m.Outlook}
 	default:
 		e = explanation{step: m.Step, why: move.Finding{Reason: stepWaits[m.Step], Detail: e.why.Detail}, lastError: m.Message}
 	}
@@ -111,8 +110,11 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 		if e.why.Reason == move.PowerOff && w.Reason == string(move.PowerOffDelayed) {
 			e.why = move.Finding{Reason: move.PowerOffDelayed, Detail: w.Message, Until: w.Deadline}
 		}
-		// During a maintenance or a delay, it is no error that the machine reads as on.
-		if row := e.why.Reason.Row(); row.EndsIfOff && row.Pages != move.AtDeadline {
+		switch row := e.why.Reason.Row(); {
+		case !row.EndsIfOff, w.LastError == "":
+		case row.Pages == move.AtDeadline: // the device may be part of the maintenance, so its error shortens no wait
+			e.NextObstacle = cmp.Or(e.NextObstacle, move.Finding{Reason: move.PowerOff, Detail: "the power fence fails: " + w.LastError})
+		default:
 			e.lastError = cmp.Or(e.lastError, w.LastError)
 		}
 	}
@@ -125,10 +127,16 @@ func (t *Tracker) addCause(o *outage, e explanation) explanation {
 	if needsDetach && !e.final {
 		e.cause, e.causeError = t.findLateDetach(o)
 	}
-	if e.step == status.Starting {
-		e.endsWithoutUs = o.gone && move.IsOwnedBy(o.pod, "Pod")
-	} else {
-		e.endsWithoutUs = e.cause.Reason == "" && t.isEndedByKubernetes(o)
+	switch {
+	case e.step == status.Starting:
+		e.EndsByItself = o.gone && move.IsOwnedBy(o.pod, "Pod") // it follows its owner
+	case e.cause.Reason != "":
+		e.EndsByItself = false
+	case t.isEndedByKubernetes(o):
+		e.EndsByItself = true
+		if e.why.Effect() != move.Delays {
+			e.why.Note = move.Join(". ", e.why.Note, "Kubernetes usually frees such a pod by itself after about 6 minutes")
+		}
 	}
 	if e.why.Reason == move.PowerOff { // some platforms detach only from a machine that is off
 		e.causeError = cmp.Or(e.causeError, e.lastError)
@@ -169,6 +177,8 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 		return t.explainStop(o)
 	case o.kind == status.Stuck:
 		return t.explainStart(o.pod)
+	case o.stayed && t.isCutOff(o.pod):
+		return starting.because(move.HeldUntilClean, "node "+o.node+" is back, but the storage refuses it until its old mounts are gone")
 	case o.stayed && !waitingSince(o.pod).IsZero():
 		return t.explainStart(o.pod)
 	case o.stayed && o.relapsed:

@@ -31,7 +31,7 @@ func (t *Tracker) find() map[string]outage {
 	hit, waiting := t.onFailedNodes()
 	hit = append(hit, t.onFailedVolumes()...)
 	confirmed := t.confirmations()
-	for _, o := range slices.Concat(hit, t.remembered(last), t.ofOpenRecords(), waiting, t.waitingForMoves(), t.stuck()) {
+	for _, o := range slices.Concat(hit, t.remembered(last, waiting), t.ofOpenRecords(), waiting, t.waitingForMoves(), t.stuck()) {
 		o, down := t.follow(o)
 		name := move.PodName(o.pod)
 		if _, known := found[name]; known || !down || !t.isListed(o) {
@@ -193,7 +193,12 @@ func (t *Tracker) cannotMount(pod *v1.Pod, v volume.Verdict) bool {
 }
 
 // remembered returns the earlier outages that outlast their failure, until a pod has recovered.
-func (t *Tracker) remembered(last map[string]outage) (open []outage) {
+// A pod whose own node is back is left out while it waits for the volume of another failed node.
+func (t *Tracker) remembered(last map[string]outage, waiting []outage) (open []outage) {
+	awaitsDetach := map[*v1.Pod]bool{}
+	for _, o := range waiting {
+		awaitsDetach[o.pod] = o.isSuccessor
+	}
 	for _, name := range slices.Sorted(maps.Keys(last)) {
 		o := last[name]
 		if o.kind == status.Stuck {
@@ -204,7 +209,9 @@ func (t *Tracker) remembered(last map[string]outage) (open []outage) {
 			o.pod = pod
 		}
 		o.stayed = o.isActive() && !o.isSuccessor
-		open = append(open, o)
+		if !o.stayed || !awaitsDetach[o.pod] {
+			open = append(open, o)
+		}
 	}
 	return open
 }

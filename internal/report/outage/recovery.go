@@ -5,9 +5,10 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/klog/v2"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -15,12 +16,8 @@ import (
 
 // An outage ends when the pod or its successor is as well as the pod was before the failure, or when no successor is wanted.
 
-const (
-	// firstReportWithin is how soon after its scheduling the kubelet reports a new pod as not Ready.
-	firstReportWithin = 5 * time.Second
-	// defaultTolerationSeconds is how long a pod stays on an unreachable node, unless its spec says otherwise.
-	defaultTolerationSeconds = 300
-)
+// firstReportWithin is how soon after its scheduling the kubelet reports a new pod as not Ready.
+const firstReportWithin = 5 * time.Second
 
 // hit returns the outage of a pod that the failure has hit.
 func (f failure) hit(pod *v1.Pod) outage {
@@ -60,7 +57,7 @@ func isAsWell(pod *v1.Pod, before status.PodState) bool {
 func (t *Tracker) follow(o outage) (_ outage, down bool) {
 	if o.isActive() {
 		recovers := o.isSuccessor || o.stayed
-		return o, !recovers || !isAsWell(o.pod, o.before)
+		return o, !recovers || !isAsWell(o.pod, o.before) || t.isCutOff(o.pod)
 	}
 	successors := t.successorsOf(o)
 	if len(successors) == 0 {
@@ -73,6 +70,21 @@ func (t *Tracker) follow(o outage) (_ outage, down bool) {
 	}
 	// The Ready pods may be the other replicas on a shared claim.
 	return o, move.IsOwnedBy(o.pod, "ReplicaSet") && t.lacksReplicas(o.pod)
+}
+
+// isCutOff reports whether a network fence keeps a pod's node from one of its volumes. The pod may still be Ready.
+func (t *Tracker) isCutOff(pod *v1.Pod) bool {
+	node, err := t.nodes.Get(pod.Spec.NodeName)
+	if err != nil || !hold.IsCutOff(node, t.cfg.Drivers.Name()) {
+		return false
+	}
+	fenced := sets.New[string]()
+	for _, held := range hold.Of(node, t.cfg.Drivers.Name()).Fenced() {
+		fenced.Insert(t.cfg.Drivers.DriverOf(held.Handle))
+	}
+	return slices.ContainsFunc(t.reader.VolumesOf(pod), func(pv *v1.PersistentVolume) bool {
+		return t.isOurs(pv) && fenced.Has(kube.CSISource(pv).Driver)
+	})
 }
 
 func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
@@ -104,10 +116,5 @@ func (t *Tracker) isEndedByKubernetes(o *outage) bool {
 	needsDetach := func(pv *v1.PersistentVolume) bool {
 		return volume.Exclusive(pv) && t.attachmentOf(pv.Name, o.node) != nil
 	}
-	unreachable := &v1.Taint{Key: v1.TaintNodeUnreachable, Effect: v1.TaintEffectNoExecute}
-	staysLonger := func(toleration v1.Toleration) bool {
-		isLong := toleration.TolerationSeconds == nil || *toleration.TolerationSeconds > defaultTolerationSeconds
-		return isLong && toleration.ToleratesTaint(klog.Background(), unreachable, true)
-	}
-	return move.IsOwnedBy(o.pod, "ReplicaSet") && !slices.ContainsFunc(o.pod.Spec.Tolerations, staysLonger) && !slices.ContainsFunc(volumes, needsDetach)
+	return move.IsReplacedByKubernetes(o.pod) && !slices.ContainsFunc(volumes, needsDetach)
 }

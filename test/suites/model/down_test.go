@@ -223,7 +223,11 @@ func TestConfirmationEndsTheOutageOfAPulledCord(t *testing.T) {
 				m := w.machine("n0")
 				w.do(func() { before(w); w.devices["n0"] = refuses; w.shutDown(m) })
 				w.run(2 * time.Minute)
-				if o := w.outageOfDatabase(); o.Command != confirmN0 {
+				command, remedy := confirmN0, "make sure that the machine of node n0 is off"
+				if name == "the node is cordoned" { // Only the user knows that this machine need not be spared.
+					command, remedy = "", "if its machine is off already, run "+confirmN0
+				}
+				if o := w.outageOfDatabase(); o.Command != command || !strings.Contains(o.Remedy, remedy) {
 					w.t.Errorf("the outage is %+v", o)
 				}
 				taint, _ := nodestate.ConfirmationTaint(m.bootID())

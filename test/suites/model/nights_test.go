@@ -64,6 +64,10 @@ func TestAdviceEndsOutagesThatPage(t *testing.T) {
 	}
 }
 
+// These have a drained node beside a hiccup, a pod that waits for the trial of others, the limit on holds, and a pod
+// that fits only its held node.
+func TestOutageBehindAnotherWaitIsJudgedByItsEnd(t *testing.T) { playNights(t, 98, 164, 185, 285) }
+
 func playNights(t *testing.T, seeds ...uint64) map[string]int {
 	t.Helper()
 	totals := map[string]int{}
@@ -308,6 +312,13 @@ func (n *night) shownAt(second int) string {
 	return n.shown[second]
 }
 
+// wasCuredByReboot reports whether a pod that fits only its failed node ran again because the power fence rebooted
+// that machine. Such a pod pages on purpose, since a reboot cures no broken hardware (ADR 57).
+func (n *night) wasCuredByReboot(g gap) bool {
+	confined := n.obstacle == "no other node" && g.pod == firstPodOf(n.victim.name)
+	return confined && g.to < n.second && n.count("off "+n.victim.name) > 0
+}
+
 // leaveUnattended watches the pods for long enough to know which of them need a person, and then judges the pager.
 func (n *night) leaveUnattended() {
 	// To save time, most histories end once all pods run and status lists none of them.
@@ -323,6 +334,9 @@ func (n *night) leaveUnattended() {
 		if g.to == n.second {
 			after, total = min(after, n.record.allowForTrial(g, n.pageDueAfter)), "outagesThatNeededAPerson"
 		}
+		if n.wasCuredByReboot(g) && len(n.record.pagedAt) > 0 {
+			n.totals["pagesForAPodThatARebootCured"]++
+		}
 		if n.totals[total]++; n.record.missesPage(g, after) {
 			n.fail("no page within %v: pod %s is down from second %d to %d, the first page is at %v, and status showed %s",
 				after, g.pod, g.from, g.to, n.record.pagedAt[:min(1, len(n.record.pagedAt))], n.shownAt(g.from+seconds(after)))
@@ -331,7 +345,7 @@ func (n *night) leaveUnattended() {
 	for _, at := range n.record.pagedAt {
 		explains := func(g gap) bool {
 			// The age of an outage counts from the node's last heartbeat, and its end shows with the next one.
-			deserves := g.to == n.second || at >= g.from+seconds(longOutage-renewInterval)
+			deserves := g.to == n.second || n.wasCuredByReboot(g) || at >= g.from+seconds(longOutage-renewInterval)
 			return deserves && at >= g.from && at <= g.to+seconds(renewInterval)
 		}
 		if !slices.ContainsFunc(gaps, explains) {

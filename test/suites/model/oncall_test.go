@@ -10,6 +10,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -224,5 +225,46 @@ func TestPodThatWaitsForADetachFromItsOwnNodePages(t *testing.T) {
 		}, "n4")
 		w.awaitPage(pagesWithin)
 		w.wantDown("db-4", "the log of the driver's attacher")
+	})
+}
+
+func TestNoCommandIsGivenThatOnlyUncoversAnotherObstacle(t *testing.T) {
+	pause := func(w *world, m *machine) { w.annotate(m.name, volume.AnnotationPaused, "true") }
+	for name, c := range map[string]struct {
+		setup         setup
+		obstacle      func(*world, *machine)
+		also, command string
+	}{
+		"a pause alone":              {onlyDetach, pause, "", "kubectl annotate node n1 ha-sidecar.io/paused-"},
+		"a pause and no fence":       {setup{noPower: true}, pause, "no fence", ""},
+		"no fence and no other node": {setup{noPower: true}, (*world).confineToZone, "no other node", ""},
+		"a cordon alone":             {setup{}, func(w *world, m *machine) { w.editNode(m.name, cordon) }, "", "kubectl uncordon n1"},
+		"a cordon and a failing device": {setup{}, func(w *world, m *machine) {
+			w.editNode(m.name, cordon)
+			w.devices[m.name] = refuses
+		}, "the power fence fails", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, c.setup, func(w *world) {
+				w.run(time.Minute)
+				w.each(func(m *machine) { c.obstacle(w, m); hangKubelet(m) }, "n1")
+				w.awaitPage(longOutagePagesWithin)
+				if o := w.outageOf("db-1"); o.Command != c.command || !strings.Contains(o.Message, c.also) {
+					t.Errorf("the outage is %+v", o)
+				}
+			})
+		})
+	}
+}
+
+func TestReadyPodBehindANetworkFenceStaysDown(t *testing.T) {
+	prepare := func(w *world) { w.addReplicas("db-own", "n1") }
+	play(t, setup{noPower: true, sidecar: true, storageFence: failover.FenceNetwork, prepare: prepare}, func(w *world) {
+		w.each(func(m *machine) { w.confineToZone(m); isolate(m) }, "n1")
+		w.run(2 * time.Minute)
+		w.each(w.reconnect, "n1")
+		w.run(2 * time.Minute)
+		w.awaitPage(0)
+		w.wantMention(fmt.Sprint(w.pager.current), "HeldUntilClean")
 	})
 }

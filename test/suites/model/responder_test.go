@@ -9,6 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -160,6 +161,10 @@ func (n *night) switchOffAndConfirm(name string) bool {
 	if node == nil || !nodestate.Reported(node).Unknown() {
 		return false
 	}
+	_, paused := kube.Paused(node)
+	if spared := paused || node.Spec.Unschedulable; spared && m.on {
+		n.fail("the advice switches off node %s, which is paused or cordoned", name)
+	}
 	if n.shutDown(m); !hasOutOfService(node) {
 		taint, _ := nodestate.ConfirmationTaint(node.Status.NodeInfo.BootID)
 		n.taintNode(m, taint)
@@ -174,7 +179,8 @@ var userRepairs = []struct {
 }{
 	{regexp.MustCompile(`attacher|driver's controller`), func(n *night, _ *machine) { n.attacher = attacher{} }},
 	{regexp.MustCompile(`storage system|(path|connection) to the storage`), (*night).repairStorage},
-	{regexp.MustCompile(`(^|[,;:] (or |and |then )?)reboot (it|(the |that )?node)`), func(n *night, m *machine) { n.reboot(m) }},
+	{regexp.MustCompile(`(^|[,;:] (or |and |then |drain and )?)reboot (it|(the |that )?node)`), func(n *night, m *machine) { n.reboot(m) }},
+	{regexp.MustCompile(`remove annotation ha-sidecar\.io/paused`), func(n *night, m *machine) { n.annotate(m.name, volume.AnnotationPaused, "") }},
 	{regexp.MustCompile(`power device`), func(n *night, m *machine) { delete(n.devices, m.name) }},
 	{regexp.MustCompile(`\b(start|repair|reboot|check) (the|its|that) (machine|node|kubelet)|\b(start|repair|reboot) node|\bbring .*back`), (*night).repairMachine},
 	{regexp.MustCompile(`\b(add|repair) a node|(other|these|failed) (control-plane )?nodes`), func(n *night, _ *machine) {
