@@ -25,3 +25,26 @@ func OnChange[T any](f func(before, after T)) cache.ResourceEventHandler {
 		},
 	}
 }
+
+// Handlers names the event handler for each informer.
+type Handlers map[cache.SharedIndexInformer]cache.ResourceEventHandler
+
+// Add adds all handlers, or none if it fails. Each of synced is done once its handler has seen the first list.
+func (h Handlers) Add() (synced []cache.DoneChecker, remove func(), err error) {
+	added := map[cache.SharedIndexInformer]cache.ResourceEventHandlerRegistration{}
+	remove = func() {
+		for informer, registration := range added {
+			_ = informer.RemoveEventHandler(registration) // fails only for a foreign registration
+		}
+	}
+	for informer, handler := range h {
+		registration, err := informer.AddEventHandler(handler)
+		if err != nil {
+			remove()
+			return nil, nil, err
+		}
+		added[informer] = registration
+		synced = append(synced, registration.HasSyncedChecker())
+	}
+	return synced, remove, nil
+}
