@@ -71,7 +71,10 @@ func (b Backoff) after(moves int) time.Duration {
 
 // Workload identifies a pod across its replacements.
 type Workload struct {
-	Owner  types.UID
+	// Owner is the UID of the pods' controller, or of a pod without one.
+	Owner types.UID
+	// Member distinguishes the pods of one owner: the pod's name in a StatefulSet, otherwise the name of
+	// its first claim.
 	Member string
 }
 
