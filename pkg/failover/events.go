@@ -161,7 +161,7 @@ func (r *reporter) eventOf(mode Mode, a Answer, namespace string) (event, messag
 		return EventRefused, volume + "; " + r.formatReasons(a.Against(), namespace)
 	case a.Action == ActionMove && mode == ModeObserve:
 		return EventWouldMove, fmt.Sprintf("%s; --failover-mode=enforce would move %d pods off the node", volume, len(a.Closure.Pods))
-	case a.Primary().Code == codeFenceOrdered && mode == ModeObserve:
+	case a.Primary().Code == CodePowerOff && mode == ModeObserve:
 		return EventWouldMove, fmt.Sprintf("%s; --failover-mode=enforce would switch the machine off, and move %d pods", volume, len(a.Closure.Pods))
 	case a.Action == ActionWait, a.Primary().Code == CodeNoUser:
 		return EventDelayed, volume + ", and its pods are not moved yet: " + r.formatReasons(a.Against(), namespace)

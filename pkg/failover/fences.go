@@ -124,9 +124,9 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 func (n *nodePlan) awaitMachineFence(detail string) move.Findings {
 	if hold.HasLostFenceTaint(n.object) && !n.state.Unknown() {
 		row := move.TaintRemoved.Row()
-		return move.Findings{{Reason: move.Reason(codeFenceOrdered), Detail: row.Meaning, Remedy: row.Remedy}}
+		return move.Findings{{Reason: move.PowerOff, Detail: row.Meaning, Remedy: row.Remedy}}
 	}
-	return because(codeFenceOrdered, detail)
+	return because(CodePowerOff, detail)
 }
 
 // checkPlannedDowntime spares a machine that is being rebooted or repaired, which looks like a failure.
@@ -157,9 +157,6 @@ func (p *planner) chargeForSidecars(m *plannedMove) {
 		p.budget.Charge(m.request)
 	}
 }
-
-// codeFenceOrdered is how a move waits that has ordered the fence of its machine.
-const codeFenceOrdered = CodePowerOff
 
 // checkMachineIsNext spares the machine if switching it off frees no pod, or while gentler fences have their turn
 // for all volumes of the closure.

@@ -19,6 +19,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -140,10 +141,7 @@ func affectsPlacement(before, after any) bool {
 }
 
 func (t *trigger) fire() {
-	select {
-	case t.c <- struct{}{}:
-	default:
-	}
+	runner.Signal(t.c)
 }
 
 // watch limits the trigger to changes that concern d.

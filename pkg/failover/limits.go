@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -170,7 +170,7 @@ func describeUser(c *clusterView, p *podView) budget.User {
 		}
 		if c.isAdverse(key) {
 			user.HasFailingVolume = true
-			user.NodeFailsSince = slices.MaxFunc([]time.Time{user.NodeFailsSince, c.failureOf(key).since}, time.Time.Compare)
+			user.NodeFailsSince = move.Latest(user.NodeFailsSince, c.failureOf(key).since)
 		}
 	}
 	return user

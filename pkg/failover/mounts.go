@@ -137,7 +137,7 @@ func otherFailuresEnd(c *clusterView) time.Time {
 	var latest time.Time
 	for key := range c.verdicts {
 		if f := c.failureOf(key); f.reported && !f.ofMount {
-			latest = slices.MaxFunc([]time.Time{latest, f.since, f.confirmedAt}, time.Time.Compare)
+			latest = move.Latest(latest, f.since, f.confirmedAt)
 		}
 	}
 	return latest.Add(otherFailureTime)

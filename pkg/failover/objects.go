@@ -40,13 +40,8 @@ func once[K comparable, V any](m map[K]V, key K, read func() V) V {
 	return value
 }
 
-// found turns a lister's NotFound, its only error, into nil.
-func found[T any](obj *T, err error) *T {
-	if err != nil {
-		return nil
-	}
-	return obj
-}
+// found drops the error of a lister, which returns nil for a missing object.
+func found[T any](obj *T, _ error) *T { return obj }
 
 func (o *objects) Nodes() map[string]*v1.Node { return o.nodes }
 

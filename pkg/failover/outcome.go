@@ -58,7 +58,7 @@ func outcomeOfMove(findings move.Findings, way status.Way) outcome {
 		switch code := Code(f.Reason); {
 		case code == CodeUnchecked && o.why.Reason == "":
 			o.why = f
-		case f.Effect() == move.Permits, code == codeFenceOrdered, code == CodeInProgress:
+		case f.Effect() == move.Permits, code == CodePowerOff, code == CodeInProgress:
 		case f.IsDelay():
 			o.result, o.why = status.Delayed, f
 		case f.Effect() == effect:

@@ -53,18 +53,19 @@ func isLiftedByUser(f move.Finding) bool {
 
 // obstacleAfterPause returns what would still block a move without its pause and its cordon, or zero.
 func obstacleAfterPause(s situation, m *plannedMove) move.Finding {
-	limits := s.budget.CheckBreaker(m.request)
+	steps := limitSteps
 	if m.node.needsMachineOff() {
-		limits = slices.Concat(s.budget.CheckMassFailure(m.request), checkObstacle(s, m), checkVeto(s, m))
+		steps = []step{ask((*budget.Budget).CheckMassFailure), checkObstacle, checkVeto}
 	}
-	left := slices.DeleteFunc(slices.Concat(m.findings, limits), func(f move.Finding) bool { return isLiftedByUser(f) || f.IsDelay() })
-	if left.Allow() {
+	resumed, p := *m, planner{situation: s, skipsDelays: true}
+	resumed.findings = slices.DeleteFunc(slices.Clone(m.findings), func(f move.Finding) bool { return isLiftedByUser(f) || f.IsDelay() })
+	if p.passes(&resumed, steps...) {
 		return move.Finding{}
 	}
 	if byPower := m.node.last().latest[m.id()]; m.node.fallback != nil && byPower != nil {
 		return obstacleAfterPause(s, byPower)
 	}
-	return left.Primary()
+	return resumed.findings.Primary()
 }
 
 // hasExpiringHold reports whether a node is held only for failures that have ended, so that a timer will release it.

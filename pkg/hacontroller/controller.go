@@ -209,10 +209,10 @@ func (hac *HAController) Run(ctx context.Context) error {
 		defer func() { cancel(); hac.factory.Shutdown() }()
 	}
 	synced, unsubscribe, err := hac.subscribe()
-	defer unsubscribe()
 	if err != nil {
 		return err
 	}
+	defer unsubscribe()
 	if !cache.WaitFor(ctx, "", synced...) {
 		return ctx.Err()
 	}

@@ -149,9 +149,9 @@ func decideEvicting(v view) decision {
 		case p.terminating && p.isOverdue(v.now):
 			continue
 		case p.terminating:
-			next = earlier(next, p.deadline)
+			next = move.Earlier(next, p.deadline)
 		case !p.running:
-			next = earlier(next, p.next)
+			next = move.Earlier(next, p.next)
 		}
 		stuck = false
 	}
@@ -226,7 +226,7 @@ func fenceWait(v view) time.Duration {
 	next := v.nextFence
 	for _, p := range v.pods {
 		if v.responds && p.needsEviction() {
-			next = earlier(next, p.next)
+			next = move.Earlier(next, p.next)
 		}
 	}
 	if next.IsZero() {
@@ -275,10 +275,10 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 			continue
 		}
 		if !f.running {
-			v.nextFence = earlier(v.nextFence, f.next)
+			v.nextFence = move.Earlier(v.nextFence, f.next)
 		}
 		if off {
-			v.nextFence = earlier(v.nextFence, f.excuseAt)
+			v.nextFence = move.Earlier(v.nextFence, f.excuseAt)
 		}
 	}
 	for _, pod := range op.pods {

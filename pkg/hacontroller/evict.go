@@ -172,7 +172,7 @@ func (e eviction) afterAnswer(try attempt, err error, now time.Time, timeout tim
 		e.next = now.Add(min(time.Duration(s)*time.Second, evictRetryMax))
 	}
 	if !e.isOverdue(now) {
-		e.next = earlier(e.next, e.deadline)
+		e.next = move.Earlier(e.next, e.deadline)
 	}
 	return e
 }

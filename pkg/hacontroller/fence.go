@@ -2,7 +2,6 @@ package hacontroller
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/bits"
@@ -12,10 +11,10 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -76,14 +75,10 @@ func (hac *HAController) recordVA(ctx context.Context, va *storagev1.VolumeAttac
 	if finalizers != nil {
 		metadata["finalizers"] = finalizers
 	}
-	patch, err := json.Marshal(map[string]any{"metadata": metadata})
-	if err != nil {
-		return nil, fmt.Errorf("encoding the record of VolumeAttachment %s: %w", va.Name, err)
-	}
 	var updated *storagev1.VolumeAttachment
-	err = hac.write(ctx, func(ctx context.Context) error {
+	err := hac.write(ctx, func(ctx context.Context) error {
 		var err error
-		updated, err = hac.client.StorageV1().VolumeAttachments().Patch(ctx, va.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+		updated, err = kube.MergePatch(ctx, hac.client.StorageV1().VolumeAttachments(), va.Name, map[string]any{"metadata": metadata})
 		return err
 	})
 	return updated, err

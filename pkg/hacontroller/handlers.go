@@ -21,27 +21,18 @@ const debounce = 250 * time.Millisecond
 
 // subscribe adds the event handlers. unsubscribe removes them.
 func (hac *HAController) subscribe() (synced []cache.DoneChecker, unsubscribe func(), err error) {
-	var undo []func()
-	unsubscribe = func() {
-		for _, f := range undo {
-			f()
-		}
-	}
-	watched := []cache.SharedIndexInformer{hac.caches.pods, hac.caches.vas}
+	handler := kube.OnChange(hac.onChange)
+	watched := kube.Handlers{hac.caches.pods: handler, hac.caches.vas: handler}
 	synced = append(synced, hac.caches.claims.HasSyncedChecker())
 	if hac.caches.nodes != nil {
-		watched = append(watched, hac.caches.nodes)
+		watched[hac.caches.nodes] = handler
 		synced = append(synced, hac.caches.pvs.HasSyncedChecker())
 	}
-	for _, informer := range watched {
-		reg, err := informer.AddEventHandler(kube.OnChange(hac.onChange))
-		if err != nil {
-			return nil, unsubscribe, fmt.Errorf("watching: %w", err)
-		}
-		undo = append(undo, func() { _ = informer.RemoveEventHandler(reg) })
-		synced = append(synced, reg.HasSyncedChecker())
+	delivered, unsubscribe, err := watched.Add()
+	if err != nil {
+		return nil, nil, fmt.Errorf("watching: %w", err)
 	}
-	return synced, unsubscribe, nil
+	return append(synced, delivered...), unsubscribe, nil
 }
 
 // onChange queues the node that a change concerns, and forgets deleted objects.

@@ -14,6 +14,7 @@ import (
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
 	volumehelpers "k8s.io/component-helpers/storage/volume"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
@@ -86,10 +87,7 @@ func stripManagedFields(obj any) (any, error) {
 
 // pvOf returns the name of va's PersistentVolume, or "" for an inline volume.
 func pvOf(va *storagev1.VolumeAttachment) string {
-	if name := va.Spec.Source.PersistentVolumeName; name != nil {
-		return *name
-	}
-	return ""
+	return ptr.Deref(va.Spec.Source.PersistentVolumeName, "")
 }
 
 // attachments lists the driver's VolumeAttachments on node.

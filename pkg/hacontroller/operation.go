@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -145,24 +144,6 @@ func recordBelongsTo(rec *volume.FenceRecord, va *storagev1.VolumeAttachment) bo
 	mine := func(t volume.Target) bool { return t.VolumeAttachmentUID == va.UID }
 	elsewhere := func(t volume.Target) bool { return t.Node != rec.Node }
 	return slices.ContainsFunc(rec.Targets, mine) && !slices.ContainsFunc(rec.Targets, elsewhere)
-}
-
-// earlier returns the earlier of two times, ignoring a zero time.
-func earlier(a, b time.Time) time.Time {
-	if b.IsZero() {
-		return a
-	}
-	if a.IsZero() || b.Before(a) {
-		return b
-	}
-	return a
-}
-
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 // mustRemove reports whether a planned pod has to be deleted. A finished pod need not be, unless this

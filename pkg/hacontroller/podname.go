@@ -11,6 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -68,7 +69,7 @@ func (d deletionsByName) waitForEviction(pod *v1.Pod) time.Duration {
 		return 0
 	}
 	// The eviction of a terminating pod leaves no trace, so it gets the time that its requests take.
-	end := later(last, deletionTime(pod)).Add(evictionLag + evictionRequests*d.backlog)
+	end := move.Latest(last, deletionTime(pod)).Add(evictionLag + evictionRequests*d.backlog)
 	return min(end.Sub(d.now), untilTimeout)
 }
 

@@ -10,6 +10,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 // taintMemory is how long replaced taints are remembered, which is longer than their evictions take.
@@ -30,7 +32,7 @@ func (h taintHistory) evictionStarts(pod *v1.Pod) (starts []time.Time) {
 	for _, period := range h {
 		var start time.Time
 		for _, taint := range period.taints {
-			start = earlier(start, evictionStart(pod, taint, period.from))
+			start = move.Earlier(start, evictionStart(pod, taint, period.from))
 		}
 		cancelled := !period.to.IsZero() && start.After(period.to)
 		if !start.IsZero() && !cancelled {
@@ -54,7 +56,7 @@ func evictionStart(pod *v1.Pod, taint v1.Taint, seen time.Time) time.Time {
 	if seconds > 0 && taint.TimeAdded != nil {
 		seen = taint.TimeAdded.Time
 	}
-	return later(seen, pod.CreationTimestamp.Time).Add(time.Duration(seconds) * time.Second)
+	return move.Latest(seen, pod.CreationTimestamp.Time).Add(time.Duration(seconds) * time.Second)
 }
 
 // taintHistories has the history of each node that has, or recently had, a NoExecute taint.

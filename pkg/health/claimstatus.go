@@ -3,7 +3,6 @@ package health
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,12 +12,12 @@ import (
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/workqueue"
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -197,7 +196,7 @@ func sameConditions(a, b []v1.VolumeHealthCondition) bool {
 // field.
 func (w *claimWriter) patch(ctx context.Context, claim *v1.PersistentVolumeClaim, wanted wantedStatus) (written bool, err error) {
 	// A merge patch replaces the whole list; null removes it.
-	body, err := json.Marshal(map[string]any{
+	changes := map[string]any{
 		"metadata": map[string]any{"uid": claim.UID},
 		"status": map[string]any{
 			"healthStatus": map[string]any{
@@ -205,14 +204,10 @@ func (w *claimWriter) patch(ctx context.Context, claim *v1.PersistentVolumeClaim
 				"lastTransitionTime": metav1.NewTime(wanted.at),
 			},
 		},
-	})
-	if err != nil {
-		return false, fmt.Errorf("encoding health status: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	after, err := w.client.CoreV1().PersistentVolumeClaims(claim.Namespace).
-		Patch(ctx, claim.Name, types.MergePatchType, body, metav1.PatchOptions{}, "status")
+	after, err := kube.MergePatch(ctx, w.client.CoreV1().PersistentVolumeClaims(claim.Namespace), claim.Name, changes, "status")
 	if err != nil {
 		return false, fmt.Errorf("patching status of claim %s: %w", klog.KObj(claim), err)
 	}

@@ -2,7 +2,6 @@ package health
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,10 +10,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -55,10 +54,7 @@ func (m *Monitor) isCutOff(name string) bool {
 }
 
 func (m *Monitor) triggerMountCheck() {
-	select {
-	case m.fenceBegan <- struct{}{}:
-	default:
-	}
+	runner.Signal(m.fenceBegan)
 }
 
 // fencedNodes returns the nodes that are being fenced, by the volumes that they still have.
@@ -144,15 +140,12 @@ func (m *Monitor) writeNodes(ctx context.Context, pv *v1.PersistentVolume, key s
 	if len(nodes) > 0 {
 		value = new(strings.Join(sets.List(nodes), ","))
 	}
-	body, err := json.Marshal(map[string]any{"metadata": map[string]any{
+	changes := map[string]any{"metadata": map[string]any{
 		"uid": pv.UID, "annotations": map[string]*string{key: value},
-	}})
-	if err != nil {
-		return fmt.Errorf("encoding annotation %s: %w", key, err)
-	}
+	}}
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	_, err = m.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, pv.Name, types.MergePatchType, body, metav1.PatchOptions{})
+	_, err := kube.MergePatch(ctx, m.cfg.Client.CoreV1().PersistentVolumes(), pv.Name, changes)
 	gone := apierrors.IsNotFound(err) || apierrors.IsConflict(err)
 	if err != nil && !gone {
 		return fmt.Errorf("writing annotation %s of PersistentVolume %s: %w", key, pv.Name, err)

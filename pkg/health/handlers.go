@@ -2,7 +2,6 @@ package health
 
 import (
 	"cmp"
-	"errors"
 	"sync"
 
 	v1 "k8s.io/api/core/v1"
@@ -12,29 +11,18 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 // addEventHandlers connects the informers to the queue until remove is called. delivered reports when
 // the initial objects are queued.
-func (m *Monitor) addEventHandlers() (remove func(), delivered []cache.InformerSynced, err error) {
-	var undo []func() error
-	remove = func() {
-		for _, u := range undo {
-			// It fails only for a handler of another informer.
-			_ = u()
-		}
-	}
+func (m *Monitor) addEventHandlers() (delivered []cache.DoneChecker, remove func(), err error) {
+	handlers := kube.Handlers{}
 	for k, informer := range m.informers() {
-		registration, addErr := informer.AddEventHandler(m.handlers(k))
-		if addErr != nil {
-			err = errors.Join(err, addErr)
-			continue
-		}
-		undo = append(undo, func() error { return informer.RemoveEventHandler(registration) })
-		delivered = append(delivered, registration.HasSynced)
+		handlers[informer] = m.handlers(k)
 	}
-	return remove, delivered, err
+	return handlers.Add()
 }
 
 func (m *Monitor) handlers(k kind) cache.ResourceEventHandler {
@@ -153,10 +141,7 @@ func (q *changeQueue) add(i item) {
 	}
 	q.queued.Insert(i)
 	q.items = append(q.items, i)
-	select {
-	case q.ready <- struct{}{}:
-	default:
-	}
+	runner.Signal(q.ready)
 }
 
 // popAll returns the items in order of arrival.

@@ -8,6 +8,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -65,10 +66,7 @@ func (m *Monitor) hasNewGround(name string) bool {
 }
 
 func (m *Monitor) triggerLeaseCheck() {
-	select {
-	case m.newEvidence <- struct{}{}:
-	default:
-	}
+	runner.Signal(m.newEvidence)
 }
 
 // Evidence returns what the probes of the kubelets' ports and the power devices have shown. Changed signals a change.

@@ -173,12 +173,12 @@ func (m *Monitor) Run(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), m.synced...) {
 		return nil // ctx ended first.
 	}
-	remove, delivered, err := m.addEventHandlers()
-	defer remove()
+	delivered, remove, err := m.addEventHandlers()
 	if err != nil {
 		return fmt.Errorf("watching objects: %w", err)
 	}
-	if !cache.WaitForCacheSync(ctx.Done(), delivered...) {
+	defer remove()
+	if !cache.WaitFor(ctx, "", delivered...) {
 		return nil
 	}
 	var wg sync.WaitGroup
@@ -330,8 +330,5 @@ func (m *Monitor) publish(ctx context.Context, always bool) {
 }
 
 func (m *Monitor) signalChange() {
-	select {
-	case m.changed <- struct{}{}:
-	default:
-	}
+	runner.Signal(m.changed)
 }

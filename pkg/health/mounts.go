@@ -212,9 +212,7 @@ func (m *Monitor) checkMountsOnNode(ctx context.Context, pv *v1.PersistentVolume
 // volumesMounted reports whether all volumes of a pod are mounted. The kubelet creates the sandbox and
 // pulls images only after that.
 func volumesMounted(pod *v1.Pod) bool {
-	return pod.Status.Phase == v1.PodRunning || slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
-		return c.Type == v1.PodReadyToStartContainers && c.Status == v1.ConditionTrue
-	})
+	return pod.Status.Phase == v1.PodRunning || kube.ConditionOf(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
 }
 
 // readMount reads from the API server whether the volume is mounted for the pod, or has failed to mount

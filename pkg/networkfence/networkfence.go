@@ -2,7 +2,6 @@ package networkfence
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -281,11 +280,7 @@ func (f *Fencer) writeRecord(ctx context.Context, node *v1.Node, rec volume.Netw
 func (f *Fencer) patchNode(ctx context.Context, node *v1.Node, section, field string, value any) error {
 	patch := map[string]map[string]any{"metadata": {"uid": node.UID, "resourceVersion": node.ResourceVersion}, "spec": {}}
 	patch[section][field] = value
-	data, err := json.Marshal(patch)
-	if err != nil {
-		return fmt.Errorf("encoding a patch: %w", err)
-	}
-	_, err = f.cfg.Client.CoreV1().Nodes().Patch(ctx, node.Name, types.MergePatchType, data, metav1.PatchOptions{})
+	_, err := kube.MergePatch(ctx, f.cfg.Client.CoreV1().Nodes(), node.Name, patch)
 	return err
 }
 

@@ -19,6 +19,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -63,10 +64,7 @@ func (f *Fencer) Run(ctx context.Context) error {
 }
 
 func (f *Fencer) trigger() {
-	select {
-	case f.changed <- struct{}{}:
-	default:
-	}
+	runner.Signal(f.changed)
 }
 
 // refreshAddresses reads the published addresses, and returns why that was not possible.

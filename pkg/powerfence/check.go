@@ -16,6 +16,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 )
 
 const (
@@ -160,7 +161,7 @@ func (c *Controller) checkNodes(ctx context.Context, nodes []*v1.Node) map[devic
 		})
 	}
 	_ = group.Wait() // none fails
-	signal(c.readersChanged)
+	runner.Signal(c.readersChanged)
 	counts := map[deviceState]int{}
 	for _, state := range []deviceState{deviceOK, deviceMissing, deviceRefused, deviceReadOnly, deviceUnreachable, deviceReadsOff, deviceUnchecked} {
 		counts[state] = len(c.findings.nodesIn(state))

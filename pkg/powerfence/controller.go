@@ -211,14 +211,6 @@ func (c *Controller) repeat(ctx context.Context, interval time.Duration, signals
 	}
 }
 
-// signal wakes a repeat, without waiting for it.
-func signal(signals chan<- struct{}) {
-	select {
-	case signals <- struct{}{}:
-	default:
-	}
-}
-
 // processNode reconciles a node, reports a failure, and delays the retry.
 func (c *Controller) processNode(ctx context.Context, name string, p *progress) error {
 	logger := klog.FromContext(ctx).WithValues("node", name)

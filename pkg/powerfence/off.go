@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/retry"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -55,7 +56,7 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	if !c.chargeOff(node.Node) {
 		return nil // an obstacle has come up just now
 	}
-	signal(c.offCharged)
+	runner.Signal(c.offCharged)
 	if p.uncertainUntil.IsZero() {
 		p.uncertainUntil = c.cfg.Clock.Now() // there is no earlier call
 	}
@@ -110,7 +111,7 @@ func (c *Controller) taint(ctx context.Context, node nodeWithLease, m method, p 
 	p.offSince = c.cfg.Clock.Now()
 	p.taintedSince = p.offSince
 	c.offs.NoteVerified(offKey(node.Node), p.offSince)
-	defer signal(c.offCharged)
+	defer runner.Signal(c.offCharged)
 	ctx, cancel := context.WithTimeout(ctx, offProvesFor)
 	defer cancel()
 	return retry.OnError(retry.DefaultRetry, apierrors.IsConflict, func() error { return c.recordOff(ctx, node, m, staysOff) })

@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 // A cloud's quota of requests is shared with its CSI driver. Only a job that is stuck waits for it, so that one machine
@@ -56,7 +57,7 @@ func (q *quotas) spend(d device, requests int, now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	cost := time.Duration(requests) * quotaShare * time.Hour / time.Duration(d.platform.HourlyQuota)
-	q.paidAt[d.credential()] = later(q.paidAt[d.credential()], now.Add(-quotaBurst)).Add(cost)
+	q.paidAt[d.credential()] = move.Latest(q.paidAt[d.credential()], now.Add(-quotaBurst)).Add(cost)
 }
 
 // freeAt is when none of the devices' credentials is in debt.
@@ -65,7 +66,7 @@ func (q *quotas) freeAt(devices []device) (at time.Time) {
 	defer q.mu.Unlock()
 	for _, d := range devices {
 		if d.hasQuota() {
-			at = later(at, q.paidAt[d.credential()])
+			at = move.Latest(at, q.paidAt[d.credential()])
 		}
 	}
 	return at
@@ -86,7 +87,7 @@ func (q *quotas) noteRun(j job, start, freeAt, now time.Time, grace time.Duratio
 		next.began = start
 	}
 	if next.at = now; now.Sub(next.began) >= grace {
-		next.at = later(now, freeAt)
+		next.at = move.Latest(now, freeAt)
 	}
 	q.turns[j] = next
 	maps.DeleteFunc(q.turns, func(_ job, t turn) bool { return now.Sub(t.at) > time.Hour })
@@ -161,11 +162,4 @@ func (c *Controller) limitRoutineChecks(f *file, nodes []*v1.Node) (due []*v1.No
 // only devices that have read the boot as on can find its machine off.
 func (c *Controller) isRoutineCheck(node *v1.Node, devices []device) bool {
 	return slices.ContainsFunc(devices, device.hasQuota) && c.isRunning(node.Name) && c.findings.readOn(node, devices)
-}
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }

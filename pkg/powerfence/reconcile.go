@@ -197,7 +197,7 @@ func (c *Controller) isWanted(node nodeWithLease, readsOff bool) bool {
 func (c *Controller) dueAt(node *v1.Node) time.Time {
 	due := c.bootEndsAt(node)
 	if delay := c.file.Load().delay; delay > 0 && !c.cfg.Evidence.Evidence().IsSilent(node.Name) {
-		return slices.MaxFunc([]time.Time{due, nodestate.Reported(node).Since.Add(delay)}, time.Time.Compare)
+		return move.Latest(due, nodestate.Reported(node).Since.Add(delay))
 	}
 	return due
 }

@@ -9,7 +9,6 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
@@ -120,16 +119,12 @@ func (c *Controller) writeRecord(ctx context.Context, node *v1.Node, rec fenceRe
 func (c *Controller) patchNode(ctx context.Context, node *v1.Node, key string, value *string, taints []v1.Taint) (*v1.Node, error) {
 	var patch nodePatch
 	patch.Metadata.ResourceVersion, patch.Metadata.Annotations, patch.Spec.Taints = node.ResourceVersion, map[string]*string{key: value}, taints
-	body, err := json.Marshal(patch)
-	if err != nil {
-		return nil, fmt.Errorf("encoding a patch of node %s: %w", node.Name, err)
-	}
 	if !c.cfg.IsLeader() {
 		return nil, kube.ErrNotLeader
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	updated, err := c.cfg.Client.CoreV1().Nodes().Patch(ctx, node.Name, types.MergePatchType, body, metav1.PatchOptions{})
+	updated, err := kube.MergePatch(ctx, c.cfg.Client.CoreV1().Nodes(), node.Name, patch)
 	if err != nil {
 		return nil, fmt.Errorf("writing annotation %s of node %s: %w", key, node.Name, err)
 	}

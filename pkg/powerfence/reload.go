@@ -5,11 +5,13 @@ import (
 	"fmt"
 
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 )
 
 func (c *Controller) reload(ctx context.Context) {
 	if c.reloadFile(ctx) {
-		signal(c.fileChanged)
+		runner.Signal(c.fileChanged)
 	}
 	if err := c.saveOffs(ctx); err != nil && ctx.Err() == nil {
 		klog.FromContext(ctx).Error(err, "Failed to store a power-off, retrying; the next leader would not count it")

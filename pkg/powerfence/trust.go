@@ -11,6 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
@@ -158,7 +159,7 @@ func (c *Controller) syncResults(ctx context.Context) error {
 		return err
 	}
 	if read := new(parseResults(data)); !reflect.DeepEqual(c.results.Swap(read), read) {
-		signal(c.readersChanged)
+		runner.Signal(c.readersChanged)
 	}
 	return nil
 }

@@ -141,7 +141,7 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 		reason, wait.Message = waitEmptying, fmt.Sprintf("%s stays off until these have left it: %s", machine, cmp.Or(listNames(c.listRemaining(node, p)), "its volumes"))
 	default:
 		reason, wait.Message = waitUncertain, "an earlier call may still switch off "+machine
-		wait.Deadline = slices.MaxFunc([]time.Time{p.uncertainUntil, p.offSince}, time.Time.Compare).Add(abandonAfter + requestTimeout)
+		wait.Deadline = move.Latest(p.uncertainUntil, p.offSince).Add(abandonAfter + requestTimeout)
 	}
 	if at := c.quotas.turnOf(job{node.Name, string(next)}); at.After(c.cfg.Clock.Now()) {
 		wait.Message += "; to spare the platform's quota, the next attempt is at " + at.UTC().Format(time.TimeOnly+" MST")

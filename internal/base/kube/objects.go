@@ -66,11 +66,19 @@ func Finished(pod *v1.Pod) bool {
 	return pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed
 }
 
+// ConditionOf returns a condition of a pod, or zero if the pod lacks it.
+func ConditionOf(pod *v1.Pod, kind v1.PodConditionType) v1.PodCondition {
+	for i := range pod.Status.Conditions {
+		if pod.Status.Conditions[i].Type == kind {
+			return pod.Status.Conditions[i]
+		}
+	}
+	return v1.PodCondition{}
+}
+
 // Unschedulable reports whether the scheduler has found no node for a pod.
 func Unschedulable(pod *v1.Pod) bool {
-	return pod.Spec.NodeName == "" && slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
-		return c.Type == v1.PodScheduled && c.Reason == v1.PodReasonUnschedulable
-	})
+	return pod.Spec.NodeName == "" && ConditionOf(pod, v1.PodScheduled).Reason == v1.PodReasonUnschedulable
 }
 
 // IsMirror reports whether a pod mirrors a static pod. Deleting it stops no container.

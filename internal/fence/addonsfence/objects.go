@@ -3,7 +3,6 @@ package addonsfence
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
@@ -16,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/rand"
 	"k8s.io/client-go/dynamic"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceaddress"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -74,15 +74,7 @@ func (o object) isFor(f volume.NetworkFence) bool {
 
 // overlaps ignores the driver and the cluster ID, several of which may stand for one blocklist.
 func (o object) overlaps(cidrs []string) bool {
-	for _, a := range o.Spec.CIDRs {
-		p, _ := netip.ParsePrefix(a) // an invalid prefix overlaps nothing
-		for _, b := range cidrs {
-			if q, _ := netip.ParsePrefix(b); p.Overlaps(q) {
-				return true
-			}
-		}
-	}
-	return false
+	return fenceaddress.Overlap(o.Spec.CIDRs, cidrs) != ""
 }
 
 // describe says what csi-addons has yet to do.

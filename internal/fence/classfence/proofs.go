@@ -21,6 +21,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -83,10 +84,7 @@ func NewProofs(cfg ProofsConfig) (*Proofs, error) {
 
 func (t *Proofs) watchClasses(factory informers.SharedInformerFactory) error {
 	_, err := factory.Storage().V1().StorageClasses().Informer().AddEventHandler(kube.OnChange(func(_, _ *storagev1.StorageClass) {
-		select {
-		case t.trigger <- struct{}{}:
-		default:
-		}
+		runner.Signal(t.trigger)
 	}))
 	if err != nil {
 		return fmt.Errorf("watching StorageClasses: %w", err)

@@ -27,6 +27,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -112,10 +113,7 @@ func (f *Fencer) onNode(before, after *v1.Node) {
 }
 
 func (f *Fencer) requestSync() {
-	select {
-	case f.trigger <- struct{}{}:
-	default:
-	}
+	runner.Signal(f.trigger)
 }
 
 // Run keeps the ConfigMap up to date, and checks the policy, until ctx ends.

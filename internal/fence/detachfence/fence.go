@@ -2,7 +2,6 @@ package detachfence
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	storageclient "k8s.io/client-go/kubernetes/typed/storage/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
 
 // recheckAfter bounds the wait for a watch that has gone silent, as one to an API server on the failed node.
@@ -106,11 +107,8 @@ func Unpin(ctx context.Context, client storageclient.VolumeAttachmentInterface, 
 }
 
 func setFinalizers(ctx context.Context, client storageclient.VolumeAttachmentInterface, va *storagev1.VolumeAttachment, finalizers []string) error {
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": va.UID, "resourceVersion": va.ResourceVersion, "finalizers": finalizers}})
-	if err == nil {
-		_, err = client.Patch(ctx, va.Name, types.MergePatchType, patch, metav1.PatchOptions{})
-	}
-	if err != nil {
+	changes := map[string]any{"metadata": map[string]any{"uid": va.UID, "resourceVersion": va.ResourceVersion, "finalizers": finalizers}}
+	if _, err := kube.MergePatch(ctx, client, va.Name, changes); err != nil {
 		return fmt.Errorf("changing the finalizer %s of VolumeAttachment %s: %w", Finalizer, va.Name, err)
 	}
 	return nil

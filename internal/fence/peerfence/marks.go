@@ -7,15 +7,13 @@ package peerfence
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"time"
 
 	storagev1 "k8s.io/api/storage/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -69,11 +67,8 @@ func Mark(ctx context.Context, client kubernetes.Interface, va *storagev1.Volume
 	if value != "" {
 		annotations[key] = &value
 	}
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": va.UID, "annotations": annotations}})
-	if err == nil {
-		_, err = client.StorageV1().VolumeAttachments().Patch(ctx, va.Name, types.MergePatchType, patch, metav1.PatchOptions{})
-	}
-	if err != nil {
+	changes := map[string]any{"metadata": map[string]any{"uid": va.UID, "annotations": annotations}}
+	if _, err := kube.MergePatch(ctx, client.StorageV1().VolumeAttachments(), va.Name, changes); err != nil {
 		return fmt.Errorf("writing annotation %s of VolumeAttachment %s: %w", key, va.Name, err)
 	}
 	return nil

@@ -25,9 +25,7 @@ func (h Hold) KeepsFromStarting(pod *v1.Pod, drivers volume.Drivers, handle volu
 // mayRun includes the init containers, which run while the pod is Pending.
 func mayRun(pod *v1.Pod) bool {
 	isIdle := pod.Status.Phase == v1.PodPending || kube.Finished(pod)
-	return !isIdle || slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
-		return c.Type == v1.PodReadyToStartContainers && c.Status == v1.ConditionTrue
-	})
+	return !isIdle || kube.ConditionOf(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
 }
 
 // IsTolerated reports whether a pod can be scheduled to a node that has driver's hold.

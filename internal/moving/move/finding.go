@@ -114,6 +114,9 @@ func Earlier(a, b time.Time) time.Time {
 	return a
 }
 
+// Latest returns the latest of one or more times.
+func Latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
+
 // RefusalError is why a fence is not used, where NoFence would give the wrong remedy.
 type RefusalError Finding
 

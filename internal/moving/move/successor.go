@@ -21,10 +21,8 @@ func WaitsForMounts(pod *v1.Pod) bool {
 	if slices.ContainsFunc(pod.Status.ContainerStatuses, runs) || slices.ContainsFunc(pod.Status.InitContainerStatuses, runs) || kube.Finished(pod) {
 		return false
 	}
-	for i := range pod.Status.Conditions {
-		if c := &pod.Status.Conditions[i]; c.Type == v1.PodReadyToStartContainers {
-			return c.Status != v1.ConditionTrue
-		}
+	if c := kube.ConditionOf(pod, v1.PodReadyToStartContainers); c.Type != "" {
+		return c.Status != v1.ConditionTrue
 	}
 	return !HasStarted(pod)
 }
@@ -38,7 +36,7 @@ func Runs(pod *v1.Pod) bool {
 }
 
 // IsReady reports whether a pod serves, which ends its outage.
-func IsReady(pod *v1.Pod) bool { return readyCondition(pod).Status == v1.ConditionTrue }
+func IsReady(pod *v1.Pod) bool { return kube.ConditionOf(pod, v1.PodReady).Status == v1.ConditionTrue }
 
 // FailsProbes reports whether the kubelet has found a container not ready. Unlike IsReady, it does not change while the
 // node is away.
@@ -52,13 +50,6 @@ func PassesProbes(pod *v1.Pod) bool {
 }
 
 // ReadyChangedAt is when IsReady last changed, by another machine's clock. It is zero if the pod has no such condition.
-func ReadyChangedAt(pod *v1.Pod) time.Time { return readyCondition(pod).LastTransitionTime.Time }
-
-func readyCondition(pod *v1.Pod) v1.PodCondition {
-	for i := range pod.Status.Conditions {
-		if pod.Status.Conditions[i].Type == v1.PodReady {
-			return pod.Status.Conditions[i]
-		}
-	}
-	return v1.PodCondition{}
+func ReadyChangedAt(pod *v1.Pod) time.Time {
+	return kube.ConditionOf(pod, v1.PodReady).LastTransitionTime.Time
 }

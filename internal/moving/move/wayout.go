@@ -73,6 +73,16 @@ func (f Finding) WayOut(s Subject, pod *v1.Pod) (remedy, command string) {
 	return f.RemedyFor(s), command
 }
 
+// WayOutWith is WayOut for an outage that has a second obstacle, so that the first one's command would not end it.
+func (f Finding) WayOutWith(next Finding, s Subject, pod *v1.Pod) (remedy, command string) {
+	s.NodePaused = s.NodePaused || f.Reason == Paused // the pause may be the driver's
+	remedy, command = next.WayOut(s, pod)
+	if command == "" && !s.Confirmable { // the repair of a dead node ends both
+		remedy = Join("; also ", remedy, f.RemedyFor(s))
+	}
+	return remedy, command
+}
+
 // RemedyFor returns all that a user can do on a node. It leaves out the steps that Spared or FailedPeer forbid.
 func (f Finding) RemedyFor(s Subject) string {
 	row := f.Reason.Row()

@@ -89,7 +89,7 @@ func checkMembers(nodes []*v1.Node, pods map[string]*v1.Pod, isUp func(*v1.Node)
 }
 
 func isReady(pod *v1.Pod) bool {
-	return slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool { return c.Type == v1.PodReady && c.Status == v1.ConditionTrue })
+	return kube.ConditionOf(pod, v1.PodReady).Status == v1.ConditionTrue
 }
 
 // WhyNeeded returns why the control plane cannot do without the node, or "".

@@ -70,12 +70,9 @@ func (o *outage) describe(e explanation, subject move.Subject, now time.Time) st
 		o.wait.Remedy = e.why.RemedyFor(subject)
 	}
 	switch {
-	case out.Blocked && e.NextObstacle.Reason != "" && e.NextObstacle.Reason != e.why.Reason: // no single command helps
+	case out.Blocked && e.NextObstacle.Reason != "" && e.NextObstacle.Reason != e.why.Reason:
 		out.Message += ". Also, " + e.NextObstacle.Explanation()
-		out.Remedy = e.NextObstacle.RemedyFor(subject)
-		if !subject.Confirmable {
-			out.Remedy = move.Join("; also ", out.Remedy, e.why.RemedyFor(subject))
-		}
+		out.Remedy, out.Command = e.why.WayOutWith(e.NextObstacle, subject, o.pod)
 	case out.Blocked, e.cause.Reason != "", pages == move.AfterLimit, e.why.Reason.Row().Action == move.DeletePod:
 		out.Remedy, out.Command = e.why.WayOut(subject, o.pod)
 	}
@@ -106,13 +103,13 @@ func (o *outage) blockedAt(e explanation) time.Time {
 		}
 		return at
 	case move.WithLateFence:
-		at = move.Earlier(at, latest(o.since.Add(blockedAfter), o.excusedAt.Add(excusedFor), e.fencedAt.Add(move.StepFencing.Deadline().After)))
+		at = move.Earlier(at, move.Latest(o.since.Add(blockedAfter), o.excusedAt.Add(excusedFor), e.fencedAt.Add(move.StepFencing.Deadline().After)))
 	case move.WithLateMove:
 		if e.uncertain {
-			at = move.Earlier(at, latest(o.since.Add(endsWithin), o.patientAt.Add(excusedFor)))
+			at = move.Earlier(at, move.Latest(o.since.Add(endsWithin), o.patientAt.Add(excusedFor)))
 		}
 	}
-	return move.Earlier(at, latest(o.since.Add(endsWithin), o.patientAt.Add(blockedAfter)))
+	return move.Earlier(at, move.Latest(o.since.Add(endsWithin), o.patientAt.Add(blockedAfter)))
 }
 
 // expectsProgress is false where nothing is known to end the outage, although it is too young to be blocked.

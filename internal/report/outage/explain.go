@@ -208,7 +208,7 @@ func (t *Tracker) explainUnscheduled(o *outage) explanation {
 	if node, err := t.nodes.Get(o.node); err == nil && catalog.GroupOf(node).Name != "" {
 		reason = move.AwaitingNode
 	}
-	return e.because(reason, move.Join(": ", "the successor has no node yet", conditionOf(o.pod, v1.PodScheduled).Message))
+	return e.because(reason, move.Join(": ", "the successor has no node yet", kube.ConditionOf(o.pod, v1.PodScheduled).Message))
 }
 
 // moveOf returns the move of the pod's volumes, and prefers one that says what it waits for.

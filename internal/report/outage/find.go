@@ -180,7 +180,7 @@ func (t *Tracker) onFailedVolumes() (hit []outage) {
 
 // cannotMount reports whether a pod waits for a volume that has failed on its node. Health takes minutes to confirm that.
 func (t *Tracker) cannotMount(pod *v1.Pod, v volume.Verdict) bool {
-	mounted := pod.Status.Phase != v1.PodPending || conditionOf(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
+	mounted := pod.Status.Phase != v1.PodPending || kube.ConditionOf(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
 	if mounted || !isActive(pod) {
 		return false
 	}
@@ -257,12 +257,3 @@ func (t *Tracker) usersOf(pv *v1.PersistentVolume) []*v1.Pod {
 func claimNames(pod *v1.Pod) []string { return slices.Sorted(maps.Values(kube.ClaimNames(pod))) }
 
 func isActive(pod *v1.Pod) bool { return pod.DeletionTimestamp == nil && !kube.Finished(pod) }
-
-func conditionOf(pod *v1.Pod, kind v1.PodConditionType) v1.PodCondition {
-	for _, c := range pod.Status.Conditions {
-		if c.Type == kind {
-			return c
-		}
-	}
-	return v1.PodCondition{}
-}

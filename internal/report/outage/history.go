@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -161,7 +162,7 @@ func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m
 		return nil
 	}
 	for _, pod := range successors {
-		m.Recreated = latest(m.Recreated, pod.CreationTimestamp.UTC())
+		m.Recreated = move.Latest(m.Recreated, pod.CreationTimestamp.UTC())
 	}
 	if at := t.attaches.timeOf(pv.Name); at.After(m.Began) {
 		m.Attached = at.UTC()
@@ -210,7 +211,7 @@ func recoveredAt(m status.PastMove, successors []*v1.Pod) (at time.Time) {
 		if !isAsWell(pod, m.Before) {
 			return time.Time{}
 		}
-		at = latest(at, m.Ended, move.ReadyChangedAt(pod), conditionOf(pod, v1.PodReadyToStartContainers).LastTransitionTime.Time)
+		at = move.Latest(at, m.Ended, move.ReadyChangedAt(pod), kube.ConditionOf(pod, v1.PodReadyToStartContainers).LastTransitionTime.Time)
 	}
 	return at.UTC()
 }

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
@@ -46,7 +47,7 @@ func (t *Tracker) seemsWanted(o outage) bool {
 	case slices.ContainsFunc(t.reader.ClaimsOf(o.pod), isDeleted):
 		return false
 	case !o.gone && o.pod.DeletionTimestamp != nil: // a scale-down is no disruption, but neither does it last
-		disrupted := conditionOf(o.pod, v1.DisruptionTarget).Status == v1.ConditionTrue
+		disrupted := kube.ConditionOf(o.pod, v1.DisruptionTarget).Status == v1.ConditionTrue
 		return disrupted || runsForEver(o.pod) && t.cannotStop(o.pod)
 	case !isService(o.pod):
 		return false

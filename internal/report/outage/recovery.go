@@ -37,7 +37,7 @@ func (f failure) hit(pod *v1.Pod) outage {
 
 // wasNeverReady reports whether a pod that is not Ready has been so since its kubelet first reported it.
 func wasNeverReady(pod *v1.Pod) bool {
-	scheduledAt := latest(pod.CreationTimestamp.Time, conditionOf(pod, v1.PodScheduled).LastTransitionTime.Time)
+	scheduledAt := move.Latest(pod.CreationTimestamp.Time, kube.ConditionOf(pod, v1.PodScheduled).LastTransitionTime.Time)
 	return !move.PassesProbes(pod) && move.ReadyChangedAt(pod).Sub(scheduledAt) < firstReportWithin
 }
 

@@ -48,7 +48,7 @@ func stoppedAt(pod *v1.Pod) time.Time {
 	at := pod.DeletionTimestamp.Time
 	for _, container := range pod.Status.ContainerStatuses {
 		if ended := container.State.Terminated; ended != nil {
-			at = latest(at, ended.FinishedAt.Time)
+			at = move.Latest(at, ended.FinishedAt.Time)
 		}
 	}
 	return at
@@ -56,15 +56,13 @@ func stoppedAt(pod *v1.Pod) time.Time {
 
 // waitingSince is zero once a scheduled pod has its volumes and its sandbox. What fails after that is its own program.
 func waitingSince(pod *v1.Pod) time.Time {
-	sandbox := conditionOf(pod, v1.PodReadyToStartContainers)
+	sandbox := kube.ConditionOf(pod, v1.PodReadyToStartContainers)
 	unreported := sandbox.Status == "" && pod.Status.Phase == v1.PodPending
 	if sandbox.Status != v1.ConditionFalse && !unreported {
 		return time.Time{}
 	}
-	return latest(pod.CreationTimestamp.Time, conditionOf(pod, v1.PodScheduled).LastTransitionTime.Time, sandbox.LastTransitionTime.Time)
+	return move.Latest(pod.CreationTimestamp.Time, kube.ConditionOf(pod, v1.PodScheduled).LastTransitionTime.Time, sandbox.LastTransitionTime.Time)
 }
-
-func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
 // explainStart says what a scheduled pod waits for.
 func (t *Tracker) explainStart(pod *v1.Pod) explanation {
