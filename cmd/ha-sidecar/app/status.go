@@ -52,7 +52,7 @@ func buildSurvey(d deps, c *controllers, statefulSets cache.SharedIndexInformer)
 		Problems: func() []status.Problem { return d.checkSettings(c) }, Caveats: c.fenceCaveats,
 		Observes: d.opts.Failover.Mode == string(failover.ModeObserve), OverridesBudgets: d.opts.Failover.OverridePDB,
 		Dependencies: d.dependencyChecker(c).Check,
-		Outages:      outages.Now, LowerOrdinalDown: outages.LowerOrdinalDown, Waits: []func() []status.Wait{c.fenceWaits, c.holds},
+		Outages:      outages.Now, LowerOrdinalDown: outages.LowerOrdinalDown, FenceWaits: c.fenceWaits,
 		DriverReports: d.driverMovesPods(),
 		Informers:     d.shared, StatefulSets: statefulSets, Budgets: budgets, Registry: d.registry, Clock: clock.RealClock{},
 		MovedLastHour: outages.MovedLastHour, Holds: c.holds, Subjects: outages.Subjects, Recorder: d.bulkEvents,

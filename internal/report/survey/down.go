@@ -27,32 +27,21 @@ type down struct {
 }
 
 func (s *Surveyor) findDown() down {
-	d, subjectOf := down{now: s.cfg.Clock.Now(), lowerOrdinalDown: s.lowerOrdinalDown}, s.subjects()
+	d, subjectOf := down{now: s.cfg.Clock.Now(), lowerOrdinalDown: s.lowerOrdinalDown}, s.cfg.Subjects()
 	d.nodesFail = len(s.cfg.Failover.Troubles().ByNode) > 0
-	if s.cfg.Outages != nil {
-		d.outages, d.ofMoves = s.cfg.Outages()
-	}
-	for _, source := range s.cfg.Waits {
-		for _, w := range source() {
-			d.waits = append(d.waits, outage.Complete(w, subjectOf(w.Node)))
-		}
+	d.outages, d.ofMoves = s.cfg.Outages()
+	for _, w := range slices.Concat(s.cfg.FenceWaits(), s.cfg.Holds()) {
+		d.waits = append(d.waits, outage.Complete(w, subjectOf(w.Node)))
 	}
 	return d
 }
 
 func (s *Surveyor) lowerOrdinalDown(p *status.Pod) string {
 	pod := get[v1.Pod](s.pods, p.Namespace+"/"+p.Name)
-	if pod == nil || s.cfg.LowerOrdinalDown == nil {
+	if pod == nil {
 		return ""
 	}
 	return s.cfg.LowerOrdinalDown(pod)
-}
-
-func (s *Surveyor) subjects() func(node string) move.Subject {
-	if s.cfg.Subjects == nil {
-		return func(node string) move.Subject { return move.Subject{Node: node} }
-	}
-	return s.cfg.Subjects()
 }
 
 func (d down) overdue() (waits []status.Wait) {

@@ -27,6 +27,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -69,6 +70,11 @@ func newFixture(t testing.TB) *fixture {
 	f.cfg = Config{
 		Drivers: volume.OneDriver(driver), Registry: metrics.NewKubeRegistry(), Clock: clock.RealClock{},
 		Operations: func() []move.Progress { return nil }, Unmonitored: func(string) string { return "" }, Problems: func() []status.Problem { return nil },
+		Caveats: zero[[]move.Check], FenceWaits: zero[[]status.Wait], Holds: zero[[]status.Wait], MovedLastHour: zero[int],
+		Dependencies:     func(context.Context) dependency.Result { return dependency.Result{} },
+		Outages:          func() ([]status.Outage, map[string]status.Wait) { return nil, nil },
+		Subjects:         func() func(string) move.Subject { return subjectOf },
+		LowerOrdinalDown: func(*v1.Pod) string { return "" },
 	}
 	for i := range 3 {
 		f.addNode(fmt.Sprint("n", i))
@@ -76,6 +82,10 @@ func newFixture(t testing.TB) *fixture {
 	f.addPod("db-0", "n0", nil)
 	return f
 }
+
+func zero[T any]() (value T) { return value }
+
+func subjectOf(node string) move.Subject { return move.Subject{Node: node} }
 
 func run(t *testing.T, name string, test func(*testing.T, *fixture)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, newFixture(t)) }) })

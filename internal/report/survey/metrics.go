@@ -72,9 +72,7 @@ func (c *collector) collectDown(ch chan<- metrics.Metric, d down) {
 	for labels, n := range countPaging(d.outages) {
 		ch <- metricset.Sample(c.paging, n, labels[:]...)
 	}
-	if moved := c.surveyor.cfg.MovedLastHour; moved != nil {
-		ch <- metricset.Sample(c.moved, moved())
-	}
+	ch <- metricset.Sample(c.moved, c.surveyor.cfg.MovedLastHour())
 	for _, w := range d.overdue() {
 		waits[w.Reason]++
 	}

@@ -29,9 +29,7 @@ func (s *Surveyor) forecast(ctx context.Context, nodes []string) ([]status.Pod, 
 		rest = rest[n:]
 	}
 	checks := []move.Check{s.checkMonitor(), s.checkTolerations}
-	if s.cfg.Caveats != nil {
-		checks = append(checks, s.cfg.Caveats()...)
-	}
+	checks = append(checks, s.cfg.Caveats()...)
 	if found := s.dependencies.Load(); found != nil {
 		checks = append(checks, found.Caveats)
 	}

@@ -133,7 +133,7 @@ func (s *Surveyor) listMoves() (worded []status.Move) {
 			moves[i].Why = m.Why
 		}
 	}
-	subjectOf := s.subjects()
+	subjectOf := s.cfg.Subjects()
 	for _, m := range moves {
 		worded = append(worded, m.Word(subjectOf(m.Node)))
 	}
@@ -198,9 +198,6 @@ func explainHold(h hold.Hold) string {
 
 // explainHolds has the reasons of the controller that releases the holds, by node.
 func (s *Surveyor) explainHolds() map[string]string {
-	if s.cfg.Holds == nil {
-		return nil
-	}
 	byNode := map[string]string{}
 	for _, w := range s.cfg.Holds() {
 		byNode[w.Node] = move.Join("; ", move.Join(": ", w.Message, w.LastError), w.Remedy)

@@ -66,21 +66,21 @@ type Config struct {
 	Operations func() []move.Progress
 	// Unmonitored says why no node monitor checks a node, or returns "".
 	Unmonitored func(node string) string
-	// Dependencies checks what the moves need of the cluster. It is optional.
+	// Dependencies checks what the moves need of the cluster.
 	Dependencies func(context.Context) dependency.Result
 	// Problems returns those of the process's own settings.
 	Problems func() []status.Problem
-	// Caveats returns the checks of the fences, for one round of forecasts. It is optional.
+	// Caveats returns the checks of the fences, for one round of forecasts.
 	Caveats func() []move.Check
-	// Outages returns the pods that are down, and the waits of their moves. Waits has those of holds and fences. Both are optional.
-	Outages func() ([]status.Outage, map[string]status.Wait)
-	Waits   []func() []status.Wait
-	// MovedLastHour counts volumes. It is optional.
+	// Outages returns the pods that are down, and the waits of their moves. FenceWaits returns those of the fences.
+	Outages    func() ([]status.Outage, map[string]status.Wait)
+	FenceWaits func() []status.Wait
+	// MovedLastHour counts volumes.
 	MovedLastHour func() int
-	// Subjects, if set, says what the remedies of each node depend on, for one answer.
+	// Subjects says what the remedies of each node depend on, for one answer.
 	Subjects func() func(node string) move.Subject
 
-	// Holds, if set, says why each hold lasts.
+	// Holds says why each hold lasts.
 	Holds func() []status.Wait
 
 	Observes bool
@@ -89,7 +89,7 @@ type Config struct {
 	// OverridesBudgets is --override-pdb.
 	OverridesBudgets bool
 
-	// LowerOrdinalDown is that of outage.Tracker. It may be nil.
+	// LowerOrdinalDown is that of outage.Tracker.
 	LowerOrdinalDown func(*v1.Pod) string
 	// Informers is started by the caller, and StatefulSets by failover. Run starts Budgets.
 	Informers             informers.SharedInformerFactory
@@ -209,7 +209,7 @@ func (s *Surveyor) updateFor(ctx context.Context, pause time.Duration) {
 			return
 		}
 		began := s.cfg.Clock.Now()
-		_ = runner.Recover(klog.FromContext(ctx), uncounted{}, func() error { // it logs the panic
+		_ = runner.Recover(klog.FromContext(ctx), nil, func() error { // it logs the panic
 			if s.update(ctx) {
 				s.recordForecasts(s.last.Load())
 			}
@@ -221,7 +221,7 @@ func (s *Surveyor) updateFor(ctx context.Context, pause time.Duration) {
 
 // surveyOnce returns the pause before the next survey. A panic must not end a process that moves pods.
 func (s *Surveyor) surveyOnce(ctx context.Context) (pause time.Duration) {
-	err := runner.Recover(klog.FromContext(ctx), uncounted{}, func() error {
+	err := runner.Recover(klog.FromContext(ctx), nil, func() error {
 		if pause = retryInterval; s.refresh(ctx) {
 			pause = max(minInterval, restFactor*s.last.Load().took)
 			s.recordForecasts(s.last.Load())
@@ -234,17 +234,10 @@ func (s *Surveyor) surveyOnce(ctx context.Context) (pause time.Duration) {
 	return pause
 }
 
-type uncounted struct{}
-
-func (uncounted) Inc() {}
-
 // refresh makes a new survey. It fails while failover is not running.
 func (s *Surveyor) refresh(ctx context.Context) (ok bool) {
 	// This waits for the API server, which must neither hold the lock nor count as the survey's cost.
-	var found dependency.Result
-	if s.cfg.Dependencies != nil {
-		found = s.cfg.Dependencies(ctx)
-	}
+	found := s.cfg.Dependencies(ctx)
 	s.surveying.Lock()
 	defer s.surveying.Unlock()
 	s.dependencies.Store(&found)
