@@ -5,11 +5,9 @@ import (
 	"slices"
 	"strconv"
 
-	v1 "k8s.io/api/core/v1"
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -94,7 +92,7 @@ func (c *collector) CollectWithStability(ch chan<- metrics.Metric) {
 	send := func(desc *metrics.Desc, value int, labels ...string) {
 		ch <- metricset.Sample(desc, value, labels...)
 	}
-	send(c.held, len(slices.DeleteFunc(list[v1.Node](s.nodes), func(node *v1.Node) bool { return !s.isHeld(node) || hold.IsDestroyed(node) })))
+	send(c.held, len(s.heldNodes()))
 	d, protection := s.findDown(), last.protection
 	if pods, changed := d.unprotect(last.pods); changed {
 		protection = s.count(pods)

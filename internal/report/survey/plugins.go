@@ -45,7 +45,7 @@ func (s *Surveyor) checkPlugins() (problems []status.Problem) {
 // it is not evicted from a failed node.
 func (s *Surveyor) checkTiedPods() (problems []status.Problem) {
 	driver := s.cfg.Drivers.Name()
-	held := slices.DeleteFunc(list[v1.Node](s.nodes), func(node *v1.Node) bool { return !s.isHeld(node) })
+	held := s.heldNodes()
 	tied, waiting := sets.New[string](), sets.New[string]()
 	for _, pod := range list[v1.Pod](s.pods) {
 		if move.CheckOwner(pod).Reason != "" || move.IsOwnedBy(pod, "Pod") {

@@ -176,7 +176,8 @@ func (s *Surveyor) describeNodes(names []string) (nodes []status.Node) {
 	explained := s.explainHolds()
 	for _, name := range slices.Sorted(slices.Values(names)) {
 		described := status.Node{Name: name, Unmonitored: s.cfg.Unmonitored(name)}
-		if h := hold.Of(get[v1.Node](s.nodes, name), s.cfg.Drivers.Name()); h.Tainted {
+		if node := get[v1.Node](s.nodes, name); s.isHeld(node) {
+			h := hold.Of(node, s.cfg.Drivers.Name())
 			described.Hold, described.HeldSince = cmp.Or(explained[name], explainHold(h)), h.Record.Time.Time
 		}
 		if described.Hold+described.Unmonitored != "" {
@@ -186,7 +187,14 @@ func (s *Surveyor) describeNodes(names []string) (nodes []status.Node) {
 	return nodes
 }
 
-func (s *Surveyor) isHeld(node *v1.Node) bool { return hold.IsTainted(node, s.cfg.Drivers.Name()) }
+// isHeld reports whether a hold keeps pods off a node, which may be nil. A destroyed machine could run none anyway.
+func (s *Surveyor) isHeld(node *v1.Node) bool {
+	return node != nil && hold.IsTainted(node, s.cfg.Drivers.Name()) && !hold.IsDestroyed(node)
+}
+
+func (s *Surveyor) heldNodes() []*v1.Node {
+	return slices.DeleteFunc(list[v1.Node](s.nodes), func(node *v1.Node) bool { return !s.isHeld(node) })
+}
 
 // explainHold is for a hold that no controller has reconciled, so that only its record is known.
 func explainHold(h hold.Hold) string {

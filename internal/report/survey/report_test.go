@@ -132,3 +132,14 @@ func TestHoldForAFencedAddressIsNotCalledUnreadable(t *testing.T) {
 		t.Errorf("explained as %q", got)
 	}
 }
+
+func TestDestroyedMachineIsHeldNeitherInTheReportNorInTheGauge(t *testing.T) {
+	run(t, "", func(t *testing.T, f *fixture) {
+		f.hold("n1", "{}")
+		f.hold("n2", "{}")
+		fakeapi.Edit(f.api, "", "n2", func(n *v1.Node) { n.Annotations[volume.AnnotationPowerFence] = `{"destroyed":true}` })
+		f.start()
+		want(t, f.report(Query{}).Instance.Nodes, func(n status.Node) string { return n.Name }, "n1")
+		want(t, f.gauges()[:1], strings.Clone, "held_nodes 1")
+	})
+}
