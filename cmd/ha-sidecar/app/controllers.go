@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -234,6 +235,9 @@ func build(ctx context.Context, d deps, enabled []string) (*controllers, []task,
 		}
 		tasks = append(tasks, more...)
 	}
+	if c.surveyor != nil {
+		tasks = append(tasks, denialsTask(d, enabled, c))
+	}
 	return c, tasks, nil
 }
 
@@ -255,6 +259,8 @@ type controllers struct {
 	// classes is nil beside a driver.
 	classes *classfence.Classes
 	proofs  *classfence.Proofs
+	// denials is the result of the last check of the permissions, or nil before the first.
+	denials atomic.Pointer[[]permissions.Denial]
 }
 
 // clean reports whether no publish or unpublish call can still take effect. Other calls do not matter

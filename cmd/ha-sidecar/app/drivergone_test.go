@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -65,8 +66,21 @@ func TestStatusPromisesNoMoveWithoutTheDriver(t *testing.T) {
 	_ = r.driver.Close()
 	r.wantProblems(t, "DriverNotReady", "log of the driver's container")
 	pods := []status.Pod{{DeadNode: status.Outcome{Result: status.Moves, Way: status.Fence}}}
-	_, checks := r.checkDriver()
+	checks := r.processCaveats(r.built)
 	if move.Qualify(pods, checks...); pods[0].DeadNode.Protected() {
 		t.Errorf("the forecast is %+v", pods[0].DeadNode)
 	}
+}
+
+func TestGaugesShowADriverThatIsNotReady(t *testing.T) {
+	const problem = `setup_problems{code="DriverNotReady"} 1`
+	socket := csiclienttest.Start(t).Path
+	synctest.Test(t, func(t *testing.T) {
+		f := newClusterFixture(t)
+		f.startSidecar(socket, "--failover-mode=enforce", withEndpoint)
+		f.wait(5 * time.Second)
+		f.reporter.wantSample(t, problem, false)
+		_ = f.reporter.driver.Close()
+		f.reporter.wantSample(t, problem, true)
+	})
 }

@@ -5,12 +5,18 @@ import (
 	"slices"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/utils/ptr"
+
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 )
 
 // checkTimeout lets a report arrive even if the API server does not answer.
 const checkTimeout = 10 * time.Second
+
+// denialsInterval is the time between the leader's own checks of its permissions, each of which takes dozens of requests.
+const denialsInterval = 10 * time.Minute
 
 // watchRights lets /readyz name the rights without which a controller beside a driver cannot work.
 func (p *process) watchRights(group *runner.Group, d deps) {
@@ -26,6 +32,25 @@ func (p *process) watchRights(group *runner.Group, d deps) {
 	}
 	group.Go("permissions", func(ctx context.Context) error { return p.rights.Run(ctx, d.clients.Reviews, d.namespace, rights) })
 }
+
+// denialsTask lets the gauges show a missing permission even if no user runs ha-sidecar status.
+func denialsTask(d deps, enabled []string, c *controllers) task {
+	return task{name: "denials", run: func(ctx context.Context) error {
+		return wait.PollUntilContextCancel(ctx, denialsInterval, false, func(ctx context.Context) (done bool, _ error) {
+			d.refreshDenials(ctx, enabled, c)
+			return false, nil
+		})
+	}}
+}
+
+// refreshDenials checks the permissions. It keeps the last result if the caller has given up meanwhile.
+func (d deps) refreshDenials(ctx context.Context, enabled []string, c *controllers) {
+	if denials := d.checkPermissions(ctx, enabled, c); ctx.Err() == nil {
+		c.denials.Store(&denials)
+	}
+}
+
+func (c *controllers) lastDenials() []permissions.Denial { return ptr.Deref(c.denials.Load(), nil) }
 
 // checkPermissions asks the API server for what the enabled controllers need.
 func (d deps) checkPermissions(ctx context.Context, enabled []string, c *controllers) []permissions.Denial {

@@ -153,3 +153,20 @@ func TestPolicyAgainstTheHoldIsFoundByADryRun(t *testing.T) {
 		}
 	})
 }
+
+func TestGaugesShowAMissingPermission(t *testing.T) {
+	const problem = `setup_problems{code="MissingPermission"} 1`
+	synctest.Test(t, func(t *testing.T) {
+		f := newClusterFixture(t)
+		f.start("--failover-mode=enforce", withEndpoint)
+		f.reporter.clients.Reviews = reviewer(func(a attributes) bool { return a.Subresource != "eviction" })
+		f.wait(denialsInterval)
+		f.reporter.wantSample(t, problem, true)
+		if checks := f.reporter.processCaveats(f.reporter.built); len(checks) != 1 {
+			t.Errorf("the forecasts get %d checks, want that of the denial", len(checks))
+		}
+		f.reporter.clients.Reviews = reviewer(func(attributes) bool { return true })
+		f.reporter.wantProblems(t, "")
+		f.reporter.wantSample(t, problem, false)
+	})
+}

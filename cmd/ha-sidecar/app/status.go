@@ -49,8 +49,9 @@ func buildSurvey(d deps, c *controllers, statefulSets cache.SharedIndexInformer)
 	}
 	if c.surveyor, err = survey.New(survey.Config{
 		Drivers: d.drivers, Failover: c.decider, Operations: c.operations, Unmonitored: c.monitor.Unmonitored,
-		Problems: func() []status.Problem { return d.checkSettings(c) }, Caveats: c.fenceCaveats,
-		Observes: d.opts.Failover.Mode == string(failover.ModeObserve), OverridesBudgets: d.opts.Failover.OverridePDB,
+		Problems: func() []status.Problem { return d.processProblems(c) }, Caveats: c.fenceCaveats,
+		ProcessCaveats: func() []move.Check { return d.processCaveats(c) },
+		Observes:       d.opts.Failover.Mode == string(failover.ModeObserve), OverridesBudgets: d.opts.Failover.OverridePDB,
 		Dependencies: d.dependencyChecker(c).Check,
 		Outages:      outages.Now, LowerOrdinalDown: outages.LowerOrdinalDown, FenceWaits: c.fenceWaits,
 		DriverReports: d.driverMovesPods(),
@@ -67,6 +68,28 @@ func (c *controllers) operations() []move.Progress {
 		return nil
 	}
 	return c.mover.Progress()
+}
+
+// processProblems returns the problems that need no survey, for both the report and the gauges.
+func (d deps) processProblems(c *controllers) []status.Problem {
+	problems, _ := d.checkDriver()
+	for _, denial := range c.lastDenials() {
+		problems = append(problems, denial.Problem)
+	}
+	problems = append(problems, d.checkSettings(c)...)
+	if d.others != nil {
+		problems = append(problems, d.others.Problems()...)
+	}
+	return problems
+}
+
+// processCaveats returns the checks for the moves that fail without the driver or without a permission.
+func (d deps) processCaveats(c *controllers) []move.Check {
+	_, checks := d.checkDriver()
+	for _, denial := range c.lastDenials() {
+		checks = append(checks, denial.Caveats)
+	}
+	return checks
 }
 
 // checkSettings returns the problems of the process's own flags.
@@ -138,25 +161,15 @@ func (r *reporter) describe(in *status.Instance) {
 
 // report adds what the process is, whether it leads or not, to what its survey knows.
 func (r *reporter) report(ctx context.Context, q survey.Query) (report status.Report, err error) {
+	r.refreshDenials(ctx, r.process.enabled, r.built)
 	if r.built.surveyor == nil {
-		report.Instance.Problems = r.checkSettings(r.built)
+		report.Instance.Problems = r.processProblems(r.built)
 	} else if report, err = r.built.surveyor.Report(ctx, q); err != nil {
 		return report, err
 	}
 	in := &report.Instance
 	r.describe(in)
-	problems, checks := r.checkDriver()
-	for _, denial := range r.checkPermissions(ctx, r.process.enabled, r.built) {
-		problems, checks = append(problems, denial.Problem), append(checks, denial.Caveats)
-	}
-	if len(checks) > 0 {
-		report.Pods = slices.Clone(report.Pods) // they are the survey's
-		move.Qualify(report.Pods, checks...)
-	}
-	in.Problems = slices.Concat(r.process.checkLeases(r.drivers.Name()), problems, in.Problems)
-	if r.others != nil {
-		in.Problems = append(in.Problems, r.others.Problems()...)
-	}
+	in.Problems = slices.Concat(r.process.checkLeases(r.drivers.Name()), in.Problems)
 	report.TypeMeta = metav1.TypeMeta{APIVersion: status.APIVersion, Kind: "Report"}
 	return report, nil
 }

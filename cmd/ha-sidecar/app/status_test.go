@@ -91,6 +91,16 @@ func (r *reporter) wantProblems(t *testing.T, codes string, texts ...string) {
 	}
 }
 
+// wantSample checks whether the metrics have a sample, which is given without the prefix of its name.
+func (r *reporter) wantSample(t *testing.T, sample string, want bool) {
+	t.Helper()
+	page := httptest.NewRecorder()
+	r.process.metrics(page, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+	if got := strings.Contains(page.Body.String(), "\nha_sidecar_"+sample+"\n"); got != want {
+		t.Errorf("the metrics have %s: %t, want %t", sample, got, want)
+	}
+}
+
 func TestProblemsOfASidecarsFlags(t *testing.T) {
 	for flags, want := range map[string][]string{
 		"--failover-mode=enforce":       {""},

@@ -1,5 +1,5 @@
-// Package permissions asks the API server whether ha-sidecar may do what its controllers need, for ha-sidecar status
-// and /readyz. It changes nothing.
+// Package permissions asks the API server whether ha-sidecar may do what its controllers need, for ha-sidecar status,
+// the gauges and /readyz. It changes nothing.
 package permissions
 
 import (

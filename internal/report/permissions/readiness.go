@@ -17,7 +17,7 @@ import (
 const recheckInterval = 10 * time.Second
 
 // Readiness fails the readiness probe while an essential right is missing. It asks the API server at the start, while
-// a right is missing, and after a forbidden request. A process that works therefore sends no reviews.
+// a right is missing, and after a forbidden request. It therefore sends no reviews while the process works.
 type Readiness struct {
 	result    atomic.Pointer[error]
 	forbidden chan struct{}

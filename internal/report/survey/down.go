@@ -22,12 +22,14 @@ type down struct {
 	now     time.Time
 	// nodesFail is also true if the pods that are down are all a sidecar's.
 	nodesFail bool
+	// ofProcess has the checks of Config.ProcessCaveats.
+	ofProcess []move.Check
 	// lowerOrdinalDown names the pod that keeps the StatefulSet of another from recreating it, or returns "".
 	lowerOrdinalDown func(*status.Pod) string
 }
 
 func (s *Surveyor) findDown() down {
-	d, subjectOf := down{now: s.cfg.Clock.Now(), lowerOrdinalDown: s.lowerOrdinalDown}, s.cfg.Subjects()
+	d, subjectOf := down{now: s.cfg.Clock.Now(), ofProcess: s.cfg.ProcessCaveats(), lowerOrdinalDown: s.lowerOrdinalDown}, s.cfg.Subjects()
 	d.nodesFail = len(s.cfg.Failover.Troubles().ByNode) > 0
 	d.outages, d.ofMoves = s.cfg.Outages()
 	for _, w := range slices.Concat(s.cfg.FenceWaits(), s.cfg.Holds()) {
@@ -63,9 +65,9 @@ func (d down) problems() (problems []status.Problem) {
 }
 
 // unprotect returns forecasts in which no pod that is down and blocked counts as protected, nor one that would get no
-// successor because another pod is down. It does not modify pods.
+// successor because another pod is down, nor one that the process cannot move now. It does not modify pods.
 func (d down) unprotect(pods []status.Pod) (_ []status.Pod, changed bool) {
-	if len(d.outages) == 0 && !d.nodesFail {
+	if len(d.outages) == 0 && !d.nodesFail && len(d.ofProcess) == 0 {
 		return pods, false
 	}
 	byPod := map[[2]string]status.Outage{}
@@ -91,6 +93,7 @@ func (d down) unprotect(pods []status.Pod) (_ []status.Pod, changed bool) {
 			}
 		}
 	}
+	move.Qualify(pods, d.ofProcess...)
 	return pods, true
 }
 

@@ -70,7 +70,7 @@ func newFixture(t testing.TB) *fixture {
 	f.cfg = Config{
 		Drivers: volume.OneDriver(driver), Registry: metrics.NewKubeRegistry(), Clock: clock.RealClock{},
 		Operations: func() []move.Progress { return nil }, Unmonitored: func(string) string { return "" }, Problems: func() []status.Problem { return nil },
-		Caveats: zero[[]move.Check], FenceWaits: zero[[]status.Wait], Holds: zero[[]status.Wait], MovedLastHour: zero[int],
+		Caveats: zero[[]move.Check], ProcessCaveats: zero[[]move.Check], FenceWaits: zero[[]status.Wait], Holds: zero[[]status.Wait], MovedLastHour: zero[int],
 		Dependencies:     func(context.Context) dependency.Result { return dependency.Result{} },
 		Outages:          func() ([]status.Outage, map[string]status.Wait) { return nil, nil },
 		Subjects:         func() func(string) move.Subject { return subjectOf },

@@ -68,8 +68,10 @@ type Config struct {
 	Unmonitored func(node string) string
 	// Dependencies checks what the moves need of the cluster.
 	Dependencies func(context.Context) dependency.Result
-	// Problems returns those of the process's own settings.
+	// Problems returns those of the process itself: its settings, its permissions and its driver.
 	Problems func() []status.Problem
+	// ProcessCaveats returns what those problems do to the forecasts. They apply at once, without a new survey.
+	ProcessCaveats func() []move.Check
 	// Caveats returns the checks of the fences, for one round of forecasts.
 	Caveats func() []move.Check
 	// Outages returns the pods that are down, and the waits of their moves. FenceWaits returns those of the fences.

@@ -2,6 +2,7 @@ package survey
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -158,4 +160,19 @@ func BenchmarkSurvey(b *testing.B) {
 			})
 		}
 	}
+}
+
+func TestProblemOfTheProcessUnprotectsPodsInTheGaugesAndTheReport(t *testing.T) {
+	run(t, "", func(t *testing.T, f *fixture) {
+		f.cfg.ProcessCaveats = func() []move.Check {
+			return []move.Check{func(*status.Pod, move.Scenario, status.Way) []move.Caveat {
+				return []move.Caveat{{Result: status.Blocked, Finding: move.Finding{Reason: move.MissingPermission}}}
+			}}
+		}
+		f.start()
+		if gauges := f.gauges(); !slices.Contains(gauges, "unprotected_pods failure=LostPath reason=MissingPermission 1") {
+			t.Errorf("the gauges are %q", gauges)
+		}
+		want(t, f.report(Query{}).Pods, lostPath, "Blocked MissingPermission")
+	})
 }
