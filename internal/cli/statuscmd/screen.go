@@ -25,6 +25,8 @@ const (
 	maxCauseLines = 5
 	// recentFor is how long a finished move is shown before the forecast.
 	recentFor = time.Hour
+	// measuredWithin is how long after a move the leader is still expected to record the recovery.
+	measuredWithin = 5 * time.Minute
 )
 
 // The columns in which values begin.
@@ -154,7 +156,7 @@ func (sc screen) showInstance(in status.Instance) {
 		sc.setting("Pods:", "counted %s ago, and again on the nodes that have changed; pod/NAME and node/NAME are always current", sc.age(in.SurveyedAt))
 	}
 	sc.showBreaker(in.Breaker)
-	sc.showNodes(in.Nodes)
+	sc.showNodes(in.Nodes, in.Waits)
 }
 
 func (sc screen) showMode(in status.Instance) {
@@ -189,13 +191,16 @@ func (sc screen) showBreaker(b status.Breaker) {
 }
 
 // showNodes says "none" only if it has been given all nodes.
-func (sc screen) showNodes(nodes []status.Node) {
+func (sc screen) showNodes(nodes []status.Node, waits []status.Wait) {
 	held := slices.DeleteFunc(slices.Clone(nodes), func(n status.Node) bool { return n.Hold == "" })
 	label := "Held nodes:"
 	if len(held) == 0 && sc.about.isEverything() {
 		sc.setting(label, "none")
 	}
 	for _, n := range firstRows(sc, held) {
+		if slices.ContainsFunc(waits, func(w status.Wait) bool { return w.Node == n.Name && strings.HasPrefix(n.Hold, w.Message) }) {
+			n.Hold = `see "Nodes that wait"`
+		}
 		sc.setting(label, "%s for %s: %s", sc.paint(yellow, n.Name), sc.age(n.HeldSince), n.Hold)
 		label = ""
 	}

@@ -2,6 +2,7 @@ package statuscmd
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -10,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -29,6 +32,9 @@ func (sc screen) showOutages(s status.Status) {
 	sc.showDown(s)
 	first, rank, codes := status.Problem{}, len(urgentProblems), sets.New[string]()
 	for _, p := range problemsOf(s.Instances) {
+		if repeatsOutage(p, s.Down) {
+			continue
+		}
 		i := slices.Index(urgentProblems, p.Code)
 		if i >= 0 && i < rank {
 			first, rank = p, i
@@ -46,6 +52,13 @@ func (sc screen) showOutages(s status.Status) {
 	} else {
 		sc.line("Add -o wide for all details.")
 	}
+}
+
+// repeatsOutage reports whether a problem only says that the wait of one of the outages is overdue.
+func repeatsOutage(p status.Problem, down []status.Outage) bool {
+	return p.Code == status.WaitOverdue && slices.ContainsFunc(down, func(o status.Outage) bool {
+		return strings.Contains(p.Message, survey.OverdueClause(o.Reason, o.Node))
+	})
 }
 
 func (sc screen) showDown(s status.Status) {
@@ -71,10 +84,10 @@ func (sc screen) showMerged(outages []status.Outage) {
 	var answers []string
 	groups := map[string][]status.Outage{}
 	for _, o := range outages {
-		why, advice := o.Message, o.Remedy+o.Command
+		why, advice := o.Message, adviceOf(o)
 		if !sc.wide {
-			why = strings.ReplaceAll(why, podName(o), "")
-			advice = strings.NewReplacer(o.Name, "", o.Namespace, "", o.Node, "").Replace(advice)
+			why = withoutNames(why, podName(o))
+			advice = withoutNames(advice, podName(o), o.Name, "-n "+o.Namespace, o.Node)
 		}
 		if !sc.wide && !mayNeedUser(o) {
 			why = o.Node // The details of a move that goes well do not matter.
@@ -89,6 +102,36 @@ func (sc screen) showMerged(outages []status.Outage) {
 		sc.showOutage(groups[answer])
 	}
 	sc.showOmitted(2, len(answers))
+}
+
+// wholeName matches a word or a name. A namespace includes kubectl's -n, which sets it apart from a word such as "node".
+var wholeName = regexp.MustCompile(`(-n )?\w+([./-]+\w+)*`)
+
+// withoutNames removes names from a text, except where they are parts of longer ones.
+func withoutNames(text string, names ...string) string {
+	return wholeName.ReplaceAllStringFunc(text, func(word string) string {
+		if slices.Contains(names, word) {
+			return ""
+		}
+		return word
+	})
+}
+
+func adviceOf(o status.Outage) string { return o.Remedy + "\n" + o.Command }
+
+// remedyOf returns the remedy of a group's first pod, and says whether to repeat it for each pod or for each node.
+func remedyOf(group []status.Outage) string {
+	first, repeat := group[0], ""
+	for _, o := range group {
+		switch {
+		case adviceOf(o) == adviceOf(first):
+		case withoutNames(adviceOf(o), o.Node) == withoutNames(adviceOf(first), first.Node):
+			repeat = "for each node, as for " + first.Node + ": "
+		default:
+			return "for each pod, as for " + podName(first) + ": " + first.Remedy
+		}
+	}
+	return repeat + first.Remedy
 }
 
 func podName(o status.Outage) string { return move.Join("/", o.Namespace, o.Name) }
@@ -111,9 +154,6 @@ func (sc screen) showOutage(group []status.Outage) {
 	for _, member := range group {
 		names = append(names, podName(member))
 		nodes.Insert(member.Node)
-		if member.Remedy != group[0].Remedy || member.Command != o.Command {
-			o.Remedy = "for each pod, as for " + podName(o) + ": " + group[0].Remedy
-		}
 	}
 	if mayNeedUser(o) {
 		color = red
@@ -131,7 +171,7 @@ func (sc screen) showOutage(group []status.Outage) {
 	if o.Next != "" {
 		sc.detail("Next:", o.Next+", within "+duration.HumanDuration(max(o.NextBy.Sub(sc.now), time.Second)))
 	}
-	sc.detail("Remedy:", o.Remedy)
+	sc.detail("Remedy:", remedyOf(group))
 	if o.Command != "" {
 		sc.line("    Command:  %s", sc.paint(bold, o.Command)) // never wrapped, so that it can be copied
 	}
@@ -160,7 +200,7 @@ func (sc screen) showWaits(waits []status.Wait) {
 	sc.heading("Nodes that wait")
 	for _, w := range firstRows(sc, waits) {
 		var overdue markup
-		if !w.Deadline.IsZero() && sc.now.After(w.Deadline) {
+		if outage.IsOverdue(w, sc.now) {
 			overdue = ", " + sc.paint(red, "overdue")
 		}
 		sc.line("  %s for %s (%s)%s", sc.paint(yellow, w.Node), sc.age(w.Since), w.Reason, overdue)

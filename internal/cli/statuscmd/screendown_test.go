@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -17,7 +18,7 @@ func attacherThatHangs() []status.Report {
 	r.Instance.Outages = []status.Outage{o}
 	r.Instance.Waits = []status.Wait{{Node: o.Node, Reason: o.Reason, LastError: o.LastError, Since: o.Since, Deadline: o.Since}}
 	r.Instance.Problems = []status.Problem{
-		{Code: status.WaitOverdue, Message: o.LastError},
+		{Code: status.WaitOverdue, Message: survey.OverdueClause(o.Reason, o.Node) + ": " + o.LastError},
 		{Code: status.MoveLosesWrites, Warning: true},
 		{Code: status.UnknownAnnotation, Warning: true},
 		{Code: status.AttacherDown, Message: "the attacher has no ready pod", Remedy: "check its pods in namespace ceph-csi"},
@@ -68,4 +69,40 @@ func TestRemedyIsShownBeforeThePodIsBlocked(t *testing.T) {
 func TestWideScreenHasTheCommandOfEachPod(t *testing.T) {
 	newFixture(t).install(podsBehindTheBreaker()[0])
 	run(t, "status -A -o wide").want(t, exitUnprotected, "confirm-off worker-1", "confirm-off worker-2", "confirm-off worker-3")
+}
+
+func TestFooterNamesOnlyAnOverdueWaitThatIsNotShown(t *testing.T) {
+	for node, want := range map[string]string{"worker-5": "!WaitOverdue", "worker-50": "WaitOverdue"} {
+		r := attacherThatHangs()[0]
+		r.Instance.Problems[0].Message = survey.OverdueClause("DetachUnconfirmed", node)
+		newFixture(t).install(r)
+		run(t, "status").want(t, exitUnprotected, want)
+	}
+}
+
+func TestEqualAdviceIsMergedWhateverTheNamespacesAreCalled(t *testing.T) {
+	r := clusterReport()
+	for _, namespace := range []string{"a", "node", "shop"} {
+		o := failingPowerOff
+		o.Namespace, o.Remedy, o.Command = namespace, "cordon the node, and delete a pod", "kubectl delete pod -n "+namespace+" "+o.Name
+		r.Instance.Outages = append(r.Instance.Outages, o)
+	}
+	newFixture(t).install(r)
+	run(t, "status -A").want(t, exitUnprotected, "a/db-0, node/db-0, shop/db-0 for", "for each pod, as for a/db-0: cordon")
+}
+
+func TestScreenJustAfterARecovery(t *testing.T) {
+	r := reportWith(evicted, poweredOff)
+	w := status.Wait{Node: "worker-9", Message: "fenced volumes may still be mounted there", Remedy: "reboot the node"}
+	r.Instance.Waits, r.Instance.Nodes = []status.Wait{w}, []status.Node{{Name: w.Node, Hold: w.Message + "; " + w.Remedy}}
+	r.Instance.PastMoves = []status.PastMove{
+		{Ended: now.Add(-time.Second), From: "worker-9", Way: status.Eviction},
+		{Ended: now.Add(-time.Hour), From: "worker-8", Way: status.Fence},
+	}
+	newFixture(t).install(r)
+	got := run(t, "status")
+	got.want(t, 0, "worker-9 pod deletion being measured", "worker-8 fence unknown", "Held nodes: worker-9", w.Remedy)
+	if strings.Count(got.stdout, "fenced volumes") != 1 {
+		t.Errorf("want the hold once:\n%s", got.stdout)
+	}
 }

@@ -26,11 +26,22 @@ func (sc screen) showMoves(moves []status.Move) {
 }
 
 // downtime runs from the failure until the successor was Ready, which is far longer than the move itself.
-func downtime(m status.PastMove) string {
+func (sc screen) downtime(m status.PastMove) string {
+	if m.Recovered.IsZero() && sc.now.Sub(m.Ended) < measuredWithin {
+		return "being measured"
+	}
 	if m.Failed.IsZero() || m.Recovered.Before(m.Failed) {
 		return "unknown"
 	}
 	return m.Recovered.Sub(m.Failed).Round(time.Second).String()
+}
+
+// pastWay says how the pods left. The record of an eviction is the same if a user deleted the pod instead.
+func pastWay(m status.PastMove) string {
+	if m.Way == status.Eviction {
+		return "pod deletion"
+	}
+	return cmp.Or(ways[m.Way], string(m.Way))
 }
 
 func (sc screen) showPastMoves(moves []status.PastMove) {
@@ -47,7 +58,7 @@ func (sc screen) showPastMoves(moves []status.PastMove) {
 	for _, m := range firstRows(sc, moves) {
 		sc.line("  %s\t%s\t%s\t%s\t%s\t%s\t%s", m.Ended.UTC().Format("Jan 02 15:04"), sc.age(m.Ended),
 			cmp.Or(sc.firstNames(m.Pods, 1), "claim "+sc.firstNames(m.Claims, 1)), cmp.Or(failures[m.Failure], string(m.Failure)),
-			m.From, cmp.Or(ways[m.Way], string(m.Way)), downtime(m))
+			m.From, pastWay(m), sc.downtime(m))
 	}
 	sc.showOmitted(2, len(moves))
 }
@@ -71,7 +82,7 @@ func (sc screen) showTimeline(m status.PastMove) {
 	}, func(s step) bool { return s.at.IsZero() })
 	// Kubernetes keeps whole seconds, and a Deployment creates a successor before the fence.
 	slices.SortStableFunc(steps, func(a, b step) int { return cmp.Compare(a.at.Unix(), b.at.Unix()) })
-	sc.heading(fmt.Sprintf("Last move: %s ago, off %s (%s, %s)", sc.age(m.Ended), m.From, cmp.Or(failures[m.Failure], string(m.Failure)), cmp.Or(ways[m.Way], string(m.Way))))
+	sc.heading(fmt.Sprintf("Last move: %s ago, off %s (%s, %s)", sc.age(m.Ended), m.From, cmp.Or(failures[m.Failure], string(m.Failure)), pastWay(m)))
 	for _, s := range steps {
 		elapsed := time.Duration(s.at.Unix()-steps[0].at.Unix()) * time.Second
 		sc.line("  %s\t%s\t+%s", s.name, s.at.UTC().Format("Jan 02 15:04:05 UTC"), elapsed)

@@ -53,9 +53,14 @@ func (d down) overdue() (waits []status.Wait) {
 	return slices.DeleteFunc(append(waits, d.waits...), func(w status.Wait) bool { return !outage.IsOverdue(w, d.now) })
 }
 
+// OverdueClause is the part of the problem WaitOverdue that identifies its wait.
+func OverdueClause(reason, node string) string {
+	return "the wait " + reason + " on node " + node + " should have ended"
+}
+
 func (d down) problems() (problems []status.Problem) {
 	for _, w := range d.overdue() {
-		message := fmt.Sprintf("the wait %s on node %s should have ended by %s: %s", w.Reason, w.Node, w.Deadline.UTC().Format(time.RFC3339), w.Message)
+		message := fmt.Sprintf("%s by %s: %s", OverdueClause(w.Reason, w.Node), w.Deadline.UTC().Format(time.RFC3339), w.Message)
 		problems = append(problems, status.Problem{
 			Code: status.WaitOverdue, Message: move.Join("; last error: ", message, w.LastError),
 			Remedy: cmp.Or(w.Remedy, "see the events in kubectl describe node "+w.Node),
