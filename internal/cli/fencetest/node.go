@@ -16,6 +16,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 // checkDrained counts the volumes of all drivers for the network fence, since several can share one storage system.
@@ -51,9 +52,7 @@ func (t *test) mayHarm(pod *v1.Pod) bool {
 	if kube.Finished(pod) {
 		return false
 	}
-	owner := metav1.GetControllerOf(pod)
-	isDaemon := owner != nil && owner.Kind == "DaemonSet"
-	if !isDaemon && !kube.IsMirror(pod) {
+	if !move.IsOwnedBy(pod, "DaemonSet") && !kube.IsMirror(pod) {
 		return true
 	}
 	if !t.kind.BlocksAddresses() {

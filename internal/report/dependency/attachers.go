@@ -46,7 +46,7 @@ func (c *check) checkAttachers() {
 		return
 	}
 	candidates := filter(c.allPods, kube.HasAttacher)
-	leases, leaders, elected := map[string]*coordinationv1.Lease{}, map[string][]*v1.Pod{}, sets.New[string]()
+	leases, leaders, elected := map[string]*coordinationv1.Lease{}, map[string]replicas{}, sets.New[string]()
 	drivers, _ := c.csiDrivers.List(labels.Everything()) // listers do not fail
 	for _, d := range drivers {
 		leases[d.Name] = c.finder.LeaseOf(d.Name)
@@ -62,7 +62,7 @@ func (c *check) checkAttachers() {
 		if len(workloads) == 0 {
 			workloads = workloadsOf(c.finder.BesidePlugin(driver, filter(candidates, func(pod *v1.Pod) bool { return !elected.Has(workloadOf(pod)) }), c.allPods))
 		}
-		c.checkLease(driver, leases[driver], leaders[driver], concerns)
+		c.checkLeaseDuration("the attacher of driver "+driver, durationOf(leases[driver]), leaders[driver].onlyNode(), concerns)
 		for _, workload := range sets.List(workloads) {
 			ready := c.readyAmong(filter(candidates, func(pod *v1.Pod) bool { return workloadOf(pod) == workload }))
 			name := fmt.Sprintf("the attacher of driver %s (%s)", driver, workload)
@@ -93,12 +93,12 @@ func workloadsOf(pods []*v1.Pod) sets.Set[string] {
 	return names
 }
 
-func (c *check) checkLease(driver string, lease *coordinationv1.Lease, leaders replicas, concerns func(*v1.Pod) bool) {
+// durationOf returns 0 for a Lease that is nil.
+func durationOf(lease *coordinationv1.Lease) time.Duration {
 	if lease == nil {
-		return
+		return 0
 	}
-	duration := time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, 0)) * time.Second
-	c.checkLeaseDuration("the attacher of driver "+driver, duration, leaders.onlyNode(), concerns)
+	return time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, 0)) * time.Second
 }
 
 // checkLeaseDuration delays the pods on the leader's node, if that is known.

@@ -3,13 +3,11 @@ package dependency
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/sets"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
@@ -46,12 +44,8 @@ func isAddon(pod *v1.Pod) bool { return pod.Labels["app.kubernetes.io/name"] == 
 // checkAddon finds a program by its Lease, which may be nil, or else among known pods.
 func (c *check) checkAddon(name string, lease *coordinationv1.Lease, known []*v1.Pod, drivers []string) {
 	concerns := func(pod *v1.Pod) bool { return sets.New(c.driversOf(pod)...).HasAny(drivers...) }
-	var duration time.Duration
-	renewed := false
-	if lease != nil {
-		duration = time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, 0)) * time.Second
-		renewed = c.cfg.Clock.Since(lease.Spec.RenewTime.Time) < max(duration, longLease)
-	}
+	duration := durationOf(lease)
+	renewed := lease != nil && c.cfg.Clock.Since(lease.Spec.RenewTime.Time) < max(duration, longLease)
 	leaders := replicas(filter(c.allPods, func(pod *v1.Pod) bool { return attachers.Holds(pod, lease) }))
 	workloads := workloadsOf(slices.Concat(known, leaders))
 	ready := c.readyAmong(filter(c.allPods, func(pod *v1.Pod) bool { return workloads.Has(workloadOf(pod)) }))

@@ -42,7 +42,7 @@ func (c *Checker) isReady(pod *v1.Pod) bool {
 		return false
 	}
 	failed := len(node.Status.Conditions) > 0 && !nodestate.Reported(node).Ready()
-	return !failed && !slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return !s.Ready })
+	return !failed && !move.FailsProbes(pod)
 }
 
 func (r replicas) isSpread() bool {

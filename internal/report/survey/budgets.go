@@ -159,8 +159,7 @@ func weaken(p *status.Pod, result status.Result, reason move.Reason, message str
 // exempts is the API server's rule for a pod that is not Ready. The cache has no Ready condition, so the
 // containers stand in for it.
 func (b *budget) exempts(pod *v1.Pod) bool {
-	unready := slices.ContainsFunc(pod.Status.ContainerStatuses, func(c v1.ContainerStatus) bool { return !c.Ready })
-	if !unready {
+	if !move.FailsProbes(pod) {
 		return false
 	}
 	satisfied := b.Status.DesiredHealthy > 0 && b.Status.CurrentHealthy >= b.Status.DesiredHealthy

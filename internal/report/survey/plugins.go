@@ -23,12 +23,11 @@ func (s *Surveyor) checkPlugins() (problems []status.Problem) {
 	taint := hold.Taint(s.cfg.Drivers.Name())
 	intolerant := sets.New[string]()
 	for _, pod := range list[v1.Pod](s.pods) {
-		owner := metav1.GetControllerOfNoCopy(pod)
-		if owner == nil || owner.Kind != "DaemonSet" {
+		if !move.IsOwnedBy(pod, "DaemonSet") {
 			continue
 		}
 		if s.isNodePlugin(pod) && !hold.IsTolerated(pod, s.cfg.Drivers.Name()) {
-			intolerant.Insert(pod.Namespace + "/" + owner.Name)
+			intolerant.Insert(pod.Namespace + "/" + metav1.GetControllerOfNoCopy(pod).Name)
 		}
 	}
 	for _, name := range sets.List(intolerant) {
