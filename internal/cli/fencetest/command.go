@@ -177,13 +177,10 @@ func (t *test) parse(args []string) (class string, err error) {
 
 // connect reads the class, if one is named, and finds the ha-sidecar that reads its results.
 func (t *test) connect(ctx context.Context, connection *statuscmd.Connection, class string) (err error) {
-	if t.config, err = connection.Open(ctx); err != nil {
+	if t.client, t.config, err = connection.Open(ctx); err != nil {
 		return err
 	}
-	if t.client, err = kubernetes.NewForConfig(t.config); err == nil {
-		t.dynamic, err = dynamic.NewForConfig(t.config)
-	}
-	if err != nil {
+	if t.dynamic, err = dynamic.NewForConfig(t.config); err != nil {
 		return fmt.Errorf("creating a client from the kubeconfig: %w", err)
 	}
 	var sidecarLease string

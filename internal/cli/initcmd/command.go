@@ -25,7 +25,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
@@ -126,13 +125,9 @@ func (o *options) check() error {
 }
 
 func (o *options) run(ctx context.Context, connection *statuscmd.Connection, stdout, stderr io.Writer) error {
-	config, err := connection.Open(ctx)
+	client, _, err := connection.Open(ctx)
 	if err != nil {
 		return err
-	}
-	client, err := kubernetes.NewForConfig(config)
-	if err != nil {
-		return fmt.Errorf("creating a client from the kubeconfig: %w", err)
 	}
 	c, err := readCluster(ctx, client, clock.RealClock{})
 	if err != nil {

@@ -156,7 +156,7 @@ func newCommand(clk clock.PassiveClock) *cobra.Command {
 		ValidArgsFunction: o.completeSubject,
 		RunE:              o.run,
 	}
-	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &ExitError{exitUsage, err} })
+	o.addConnectionFlags(cmd)
 	o.addFlags(cmd.Flags())
 	for flag, complete := range map[string]cobra.CompletionFunc{
 		"output":    cobra.FixedCompletions(outputs, cobra.ShellCompDirectiveNoFileComp),
@@ -168,7 +168,8 @@ func newCommand(clk clock.PassiveClock) *cobra.Command {
 	return cmd
 }
 
-func (o *options) addConnectionFlags(fs *pflag.FlagSet) {
+func (o *options) addConnectionFlags(cmd *cobra.Command) {
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &ExitError{exitUsage, err} })
 	kubectl := pflag.NewFlagSet("", pflag.ContinueOnError)
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	o.kubeconfig = clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &o.overrides)
@@ -176,12 +177,11 @@ func (o *options) addConnectionFlags(fs *pflag.FlagSet) {
 	names.ClusterOverrideFlags.APIServer.ShortName = "s"
 	clientcmd.BindOverrideFlags(&o.overrides, kubectl, names)
 	kubectl.VisitAll(func(f *pflag.Flag) { f.Hidden = !slices.Contains([]string{"namespace", "context", "as"}, f.Name) }) // kubectl's users know them
-	fs.AddFlagSet(kubectl)
-	fs.StringVar(&rules.ExplicitPath, "kubeconfig", "", "path of a kubeconfig; kubectl's other connection flags work too")
+	cmd.Flags().AddFlagSet(kubectl)
+	cmd.Flags().StringVar(&rules.ExplicitPath, "kubeconfig", "", "path of a kubeconfig; kubectl's other connection flags work too")
 }
 
 func (o *options) addFlags(fs *pflag.FlagSet) {
-	o.addConnectionFlags(fs)
 	fs.Lookup("namespace").Usage = "show the pods of this namespace; empty: that of the context"
 	fs.BoolVarP(&o.allNamespaces, "all-namespaces", "A", false, "show the pods of all namespaces")
 	fs.BoolVarP(&o.watch, "watch", "w", false, "keep showing the status until Ctrl-C")

@@ -12,6 +12,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/utils/clock"
 	"k8s.io/utils/ptr"
@@ -28,9 +29,8 @@ type Connection struct {
 // NewConnection adds the flags to cmd.
 func NewConnection(cmd *cobra.Command) *Connection {
 	c := &Connection{}
-	c.options.addConnectionFlags(cmd.Flags())
+	c.options.addConnectionFlags(cmd)
 	cmd.Flags().StringVar(&c.options.installedIn, "ha-sidecar-namespace", "", "namespace of ha-sidecar's Lease; empty: search all")
-	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &ExitError{exitUsage, err} })
 	return c
 }
 
@@ -40,17 +40,22 @@ func WithCode(code int, err error) error { return &ExitError{code, err} }
 // Plain makes text from the cluster safe to print on a terminal.
 func Plain(text string) string { return plain(text) }
 
-// Open logs in, and returns the configuration for the user's clients.
-func (c *Connection) Open(ctx context.Context) (_ *rest.Config, err error) {
+// Open logs in, and returns the user's client and its configuration.
+func (c *Connection) Open(ctx context.Context) (_ kubernetes.Interface, _ *rest.Config, err error) {
 	if c.cluster, err = newCluster(ctx, c.options.kubeconfig, clock.RealClock{}); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	config, err := c.options.kubeconfig.ClientConfig()
+	return c.options.newClient()
+}
+
+func (o *options) newClient() (kubernetes.Interface, *rest.Config, error) {
+	config, err := o.kubeconfig.ClientConfig()
 	if err != nil {
-		return nil, fmt.Errorf("reading the kubeconfig: %w", err)
+		return nil, nil, fmt.Errorf("reading the kubeconfig: %w", err)
 	}
 	config.QPS, config.Timeout = -1, cmp.Or(config.Timeout, defaultTimeout)
-	return config, nil
+	client, err := kubernetes.NewForConfig(config)
+	return client, config, err
 }
 
 // Namespace is that of -n, or "".

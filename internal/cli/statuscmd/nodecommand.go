@@ -1,8 +1,6 @@
 package statuscmd
 
 import (
-	"cmp"
-	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -18,9 +16,8 @@ type Target struct {
 // ForNode gives a command that takes one node the connection flags, completion and exit codes of status.
 func ForNode(cmd *cobra.Command, run func(Target) error) *cobra.Command {
 	o := &options{}
-	o.addConnectionFlags(cmd.Flags())
+	o.addConnectionFlags(cmd)
 	cmd.Flags().Lookup("namespace").Hidden = true
-	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &ExitError{exitUsage, err} })
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 		return o.completeSubject(cmd, append([]string{"node"}, args...), typed)
 	}
@@ -32,7 +29,7 @@ func ForNode(cmd *cobra.Command, run func(Target) error) *cobra.Command {
 		if err != nil || about.node == "" {
 			return usageErrorf("name one node")
 		}
-		client, err := o.newClient()
+		client, _, err := o.newClient()
 		if err == nil {
 			err = run(Target{client, about.node})
 		}
@@ -42,13 +39,4 @@ func ForNode(cmd *cobra.Command, run func(Target) error) *cobra.Command {
 		return nil
 	}
 	return cmd
-}
-
-func (o *options) newClient() (kubernetes.Interface, error) {
-	config, err := o.kubeconfig.ClientConfig()
-	if err != nil {
-		return nil, fmt.Errorf("reading the kubeconfig: %w", err)
-	}
-	config.QPS, config.Timeout = -1, cmp.Or(config.Timeout, defaultTimeout)
-	return kubernetes.NewForConfig(config)
 }
