@@ -35,7 +35,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // Exit codes.
@@ -46,11 +45,8 @@ const (
 	exitInconclusive = 4
 )
 
-const (
-	clusterLease = coverage.LeasePrefix + volume.ClusterName
-	// minTimeout has room for the writes behind the fence.
-	minTimeout = 10 * time.Second
-)
+// minTimeout has room for the writes behind the fence.
+const minTimeout = 10 * time.Second
 
 const help = `test creates a scratch claim of a StorageClass and a pod that writes to it, and sets the fence while
 the pod writes. It then reads the volume from another node. No write that began after the fence was

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
@@ -64,7 +65,7 @@ func (t *test) printPass(reason string) {
 	t.sayf("  - that it works with other versions or settings of the driver and the storage; test again after a change")
 	t.sayf("  - that no write got through in the second or so that this command took to notice the acknowledgement")
 	t.sayf("")
-	if t.declared != t.kind && t.installed.Lease == clusterLease {
+	if t.declared != t.kind && t.installed.Lease == coverage.ClusterLease {
 		t.sayf("Next, declare the fence: add `%s: %s` to cluster.fences in your values, and run helm upgrade.", t.class.Name, t.kind)
 		t.sayf("Without Helm: kubectl annotate --overwrite storageclass %s %s=%s", t.class.Name, classfence.Annotation, t.kind)
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
@@ -123,16 +123,11 @@ func (p *planner) checkControlPlane() {
 
 func (p *planner) nodesWithRole(roles ...string) (names []string) {
 	for _, node := range p.nodes {
-		if slices.ContainsFunc(roles, func(role string) bool { return hasLabel(node, "node-role.kubernetes.io/"+role) }) {
+		if slices.ContainsFunc(roles, func(role string) bool { return metav1.HasLabel(node.ObjectMeta, "node-role.kubernetes.io/"+role) }) {
 			names = append(names, node.Name)
 		}
 	}
 	return names
-}
-
-func hasLabel(node *v1.Node, key string) bool {
-	_, has := node.Labels[key]
-	return has
 }
 
 func (p *planner) addProblems() {

@@ -7,6 +7,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
@@ -26,9 +27,9 @@ const (
 func distributionOf(nodes []*v1.Node) distribution {
 	for _, node := range nodes {
 		switch version := node.Status.NodeInfo.KubeletVersion; {
-		case hasLabel(node, "node.openshift.io/os_id"):
+		case metav1.HasLabel(node.ObjectMeta, "node.openshift.io/os_id"):
 			return openShift
-		case hasLabel(node, "microk8s.io/cluster"):
+		case metav1.HasLabel(node.ObjectMeta, "microk8s.io/cluster"):
 			return microK8s
 		case strings.HasPrefix(node.Status.NodeInfo.OSImage, "Talos"):
 			return "Talos"
@@ -44,7 +45,7 @@ func distributionOf(nodes []*v1.Node) distribution {
 			return autopilot
 		case strings.Contains(version, "-gke."):
 			return "GKE"
-		case hasLabel(node, "kubernetes.azure.com/cluster"):
+		case metav1.HasLabel(node.ObjectMeta, "kubernetes.azure.com/cluster"):
 			return "AKS"
 		}
 	}

@@ -1,6 +1,7 @@
 package inject
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strconv"
@@ -171,12 +172,7 @@ func (p *plan) addUserFlags() {
 
 func same(a, b string) (string, bool) { return a, a == b }
 
-func first(a, b string) (string, bool) {
-	if a == "" {
-		return b, true
-	}
-	return a, true
-}
+func first(a, b string) (string, bool) { return cmp.Or(a, b), true }
 
 func sameOrEmpty(a, b string) (string, bool) {
 	if a == "" || b == "" {
