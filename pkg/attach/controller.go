@@ -18,6 +18,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
 
 // Controller attaches and detaches the volumes of one driver.
@@ -143,12 +144,16 @@ func (c *Controller) rebuild(ctx context.Context, began time.Time) (unsubscribe 
 			return func() {}, nil
 		}
 	}
-	synced, unsubscribe, err := c.subscribe()
+	synced, unsubscribe, err := kube.Handlers{
+		c.vaInformer:      kube.OnChange(c.onAttachmentChange),
+		c.pvInformer:      kube.OnChange(c.onPVChange),
+		c.nodeInformer:    kube.OnChange(c.onNodeChange),
+		c.csiNodeInformer: kube.OnChange(c.onCSINodeChange),
+	}.Add()
 	if err != nil {
-		unsubscribe()
 		return nil, fmt.Errorf("watching for attachments: %w", err)
 	}
-	cache.WaitForCacheSync(ctx.Done(), synced...)
+	cache.WaitFor(ctx, "", synced...)
 	c.forgetDeleted(ctx)
 	return unsubscribe, nil
 }

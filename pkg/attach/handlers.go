@@ -3,39 +3,11 @@ package attach
 import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/client-go/tools/cache"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
-
-// subscribe registers the event handlers. unsubscribe is valid even after an error.
-func (c *Controller) subscribe() (synced []cache.InformerSynced, unsubscribe func(), err error) {
-	var undo []func()
-	unsubscribe = func() {
-		for _, f := range undo {
-			f()
-		}
-	}
-	add := func(inf cache.SharedIndexInformer, h cache.ResourceEventHandler) {
-		if err != nil {
-			return
-		}
-		var reg cache.ResourceEventHandlerRegistration
-		if reg, err = inf.AddEventHandler(h); err != nil {
-			return
-		}
-		synced = append(synced, reg.HasSynced)
-		undo = append(undo, func() { _ = inf.RemoveEventHandler(reg) }) // fails only for a foreign registration
-	}
-	add(c.vaInformer, kube.OnChange(c.onAttachmentChange))
-	add(c.pvInformer, kube.OnChange(c.onPVChange))
-	add(c.nodeInformer, kube.OnChange(c.onNodeChange))
-	add(c.csiNodeInformer, kube.OnChange(c.onCSINodeChange))
-	return synced, unsubscribe, err
-}
 
 func (c *Controller) onAttachmentChange(before, after *storagev1.VolumeAttachment) {
 	if after != nil {

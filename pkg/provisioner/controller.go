@@ -209,11 +209,11 @@ func (ctrl *ProvisionController) RunContext(ctx context.Context) error {
 	if intake.Err() != nil {
 		return nil
 	}
-	removeHandlers, err := ctrl.addHandlers()
-	defer removeHandlers()
+	_, removeHandlers, err := ctrl.eventHandlers().Add()
 	if err != nil {
 		return fmt.Errorf("watching claims and volumes: %w", err)
 	}
+	defer removeHandlers()
 	ctrl.runWorkers(ctx, intake)
 	return nil
 }

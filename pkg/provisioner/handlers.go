@@ -13,36 +13,23 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// addHandlers registers the event handlers, and returns a function that removes them.
-func (ctrl *ProvisionController) addHandlers() (removeHandlers func(), err error) {
-	var undo []func()
-	add := func(inf cache.SharedIndexInformer, h cache.ResourceEventHandler) {
-		if err != nil {
-			return
-		}
-		var reg cache.ResourceEventHandlerRegistration
-		if reg, err = inf.AddEventHandler(h); err == nil {
-			undo = append(undo, func() { _ = inf.RemoveEventHandler(reg) }) // fails only for a foreign registration
-		}
-	}
-	add(ctrl.claimInformer, handlers(ctrl.onClaim, ctrl.onClaimDeleted))
-	add(ctrl.volumeInformer, handlers(ctrl.onVolume, ctrl.onVolumeDeleted))
-	add(ctrl.classInformer, cache.ResourceEventHandlerDetailedFuncs{
-		AddFunc: func(obj any, inInitialList bool) {
-			if !inInitialList { // at the start, all claims are queued anyway
-				ctrl.onClass(nil, obj.(*storagev1.StorageClass))
-			}
+func (ctrl *ProvisionController) eventHandlers() kube.Handlers {
+	all := kube.Handlers{
+		ctrl.claimInformer:  handlers(ctrl.onClaim, ctrl.onClaimDeleted),
+		ctrl.volumeInformer: handlers(ctrl.onVolume, ctrl.onVolumeDeleted),
+		ctrl.classInformer: cache.ResourceEventHandlerDetailedFuncs{
+			AddFunc: func(obj any, inInitialList bool) {
+				if !inInitialList { // at the start, all claims are queued anyway
+					ctrl.onClass(nil, obj.(*storagev1.StorageClass))
+				}
+			},
+			UpdateFunc: kube.OnChange(ctrl.onClass).OnUpdate,
 		},
-		UpdateFunc: kube.OnChange(ctrl.onClass).OnUpdate,
-	})
-	if ctrl.guardAttached {
-		add(ctrl.attachmentInformer, handlers(func(_, _ *storagev1.VolumeAttachment) {}, ctrl.onAttachmentDeleted))
 	}
-	return func() {
-		for _, f := range undo {
-			f()
-		}
-	}, err
+	if ctrl.guardAttached {
+		all[ctrl.attachmentInformer] = handlers(func(_, _ *storagev1.VolumeAttachment) {}, ctrl.onAttachmentDeleted)
+	}
+	return all
 }
 
 // handlers calls onUpdate for an added (before is nil) or changed object, and onDelete for a

@@ -15,6 +15,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/workqueue"
 )
@@ -33,7 +34,7 @@ type Config struct {
 type Loop struct {
 	cfg      Config
 	queue    *workqueue.Queue[string]
-	handlers map[cache.SharedIndexInformer]cache.ResourceEventHandler
+	handlers kube.Handlers
 	own      []cache.SharedIndexInformer
 
 	mu sync.Mutex
@@ -47,7 +48,7 @@ type Loop struct {
 func New(cfg Config) *Loop {
 	return &Loop{
 		cfg: cfg, queue: workqueue.New[string](cfg.Name, clock.RealClock{}),
-		handlers: map[cache.SharedIndexInformer]cache.ResourceEventHandler{}, woken: sets.New[string](), active: sets.New[string](),
+		handlers: kube.Handlers{}, woken: sets.New[string](), active: sets.New[string](),
 	}
 }
 
@@ -110,15 +111,11 @@ func (l *Loop) Run(ctx context.Context, stop <-chan struct{}, reconcile func(ctx
 	l.queue.Start()
 	defer l.queue.ShutDown()
 
-	var synced []cache.DoneChecker
-	for informer, handler := range l.handlers {
-		registration, err := informer.AddEventHandler(handler)
-		if err != nil {
-			return fmt.Errorf("adding an event handler of %s: %w", l.cfg.Name, err)
-		}
-		defer func() { _ = informer.RemoveEventHandler(registration) }() // fails only for a foreign registration
-		synced = append(synced, registration.HasSyncedChecker())
+	synced, removeHandlers, err := l.handlers.Add()
+	if err != nil {
+		return fmt.Errorf("adding an event handler of %s: %w", l.cfg.Name, err)
 	}
+	defer removeHandlers()
 	for _, informer := range l.own {
 		running.Go(func() { informer.RunWithContext(intake) })
 	}

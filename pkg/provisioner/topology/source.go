@@ -36,21 +36,16 @@ func (s *Source) HasSynced() bool { return s.nodes.HasSynced() && s.csiNodes.Has
 // Subscribe calls changed whenever the segments may have changed, but not for node heartbeats. changed must
 // not block. Subscribe fails if an informer has stopped.
 func (s *Source) Subscribe(changed func()) (unsubscribe func(), err error) {
-	onNode, err := s.nodes.AddEventHandler(handler(changed, func(a, b *v1.Node) bool { return maps.Equal(a.Labels, b.Labels) }))
+	_, unsubscribe, err = kube.Handlers{
+		s.nodes: handler(changed, func(a, b *v1.Node) bool { return maps.Equal(a.Labels, b.Labels) }),
+		s.csiNodes: handler(changed, func(a, b *storagev1.CSINode) bool {
+			return slices.Equal(s.builder.keysOf(a), s.builder.keysOf(b))
+		}),
+	}.Add()
 	if err != nil {
-		return nil, fmt.Errorf("watching nodes for their labels: %w", err)
+		return nil, fmt.Errorf("watching nodes and CSINodes for their topology: %w", err)
 	}
-	onCSINode, err := s.csiNodes.AddEventHandler(handler(changed, func(a, b *storagev1.CSINode) bool {
-		return slices.Equal(s.builder.keysOf(a), s.builder.keysOf(b))
-	}))
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("watching CSINodes for topology keys: %w", err), s.nodes.RemoveEventHandler(onNode))
-	}
-	return func() {
-		// They fail for a handler of another informer only.
-		_ = s.nodes.RemoveEventHandler(onNode)
-		_ = s.csiNodes.RemoveEventHandler(onCSINode)
-	}, nil
+	return unsubscribe, nil
 }
 
 // handler calls changed for every event except an update between equal objects.
