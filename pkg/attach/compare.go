@@ -17,7 +17,7 @@ func (c *Controller) compare(ctx context.Context) {
 	if c.cfg.Evidence == nil || c.cfg.Trivial {
 		return
 	}
-	for c.sleep(ctx, c.cfg.EvidenceInterval) {
+	for runner.Sleep(ctx, c.cfg.Clock, c.cfg.EvidenceInterval) {
 		if c.cfg.Capabilities().TellsPublished && c.checkLeader() == nil {
 			// Recover logs a panic, and the next interval tries again.
 			_ = runner.Recover(klog.FromContext(ctx), c.metrics.panics, func() error {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 )
 
 // Controller attaches and detaches the volumes of one driver.
@@ -140,7 +141,7 @@ func (c *Controller) rebuild(ctx context.Context, began time.Time) (unsubscribe 
 		c.ledger.holdOffUntil = began.Add(c.cfg.HoldOff)
 	}
 	for c.listLive(ctx) != nil {
-		if !c.sleep(ctx, c.cfg.RetryIntervalStart) {
+		if !runner.Sleep(ctx, c.cfg.Clock, c.cfg.RetryIntervalStart) {
 			return func() {}, nil
 		}
 	}
@@ -184,22 +185,12 @@ func (c *Controller) forgetDeleted(ctx context.Context) {
 		}
 		live, err := c.liveVA(ctx, va.Name, va.UID)
 		for err != nil && !apierrors.IsNotFound(err) && ctx.Err() == nil {
-			c.sleep(ctx, c.cfg.RetryIntervalStart)
+			runner.Sleep(ctx, c.cfg.Clock, c.cfg.RetryIntervalStart)
 			live, err = c.liveVA(ctx, va.Name, va.UID)
 		}
 		if live == nil && ctx.Err() == nil {
 			c.onAttachmentGone(va)
 		}
-	}
-}
-
-// sleep waits for d, and returns false if ctx ends first.
-func (c *Controller) sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-c.cfg.Clock.After(d):
-		return true
 	}
 }
 
@@ -209,7 +200,7 @@ func (c *Controller) resync(ctx context.Context) {
 	if c.cfg.ResyncInterval == 0 || c.cfg.Trivial {
 		return
 	}
-	for c.sleep(ctx, c.cfg.ResyncInterval) {
+	for runner.Sleep(ctx, c.cfg.Clock, c.cfg.ResyncInterval) {
 		for _, k := range c.ledger.outOfSync() {
 			klog.FromContext(ctx).V(2).Info("Requeuing a volume that differs from its desired state", "volume", k.Handle, "node", k.Node)
 			c.enqueue(item{key: k}, false)

@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/order"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -80,9 +81,7 @@ const publishPollInterval = 100 * time.Millisecond
 // and the fenced mount would write into it.
 func (c *Controller) awaitOtherPublishes(ctx context.Context, node string) error {
 	for !c.ledger.closeNode(node) {
-		select {
-		case <-c.cfg.Clock.After(publishPollInterval):
-		case <-ctx.Done():
+		if !runner.Sleep(ctx, c.cfg.Clock, publishPollInterval) {
 			return fmt.Errorf("waiting for publishes of other volumes to node %s: %w", node, context.Cause(ctx))
 		}
 	}

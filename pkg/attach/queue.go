@@ -11,6 +11,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/workqueue"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -104,7 +105,7 @@ const longWait = time.Minute
 
 // logBacklog periodically logs slow queues. Waiting items have not failed, so nothing else logs them.
 func (c *Controller) logBacklog(ctx context.Context) {
-	for c.sleep(ctx, longWait/2) {
+	for runner.Sleep(ctx, c.cfg.Clock, longWait/2) {
 		for _, q := range c.queues.all() {
 			if n, oldest := q.Backlog(); oldest > longWait {
 				klog.FromContext(ctx).Info("Work is backing up: the driver is slow, or --worker-threads is too low", "lane", q.label, "waiting", n, "oldest", oldest.Round(time.Second))

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/klog/v2"
-	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 )
 
 // Backoff while waiting for the driver. Dialing a unix socket is cheap, so a restarted driver is found
@@ -65,7 +65,7 @@ func (c *Client) connect(ctx context.Context, retryPermanent bool) error {
 			logger.Info("Waiting for the driver", "address", c.path, "reason", problem.Error())
 			nextLog = t.Add(waitLogInterval)
 		}
-		sleep(ctx, c.cfg.Clock, wait.Jitter(backoff.Exponential(retryMin, retryMax, failures), jitter))
+		runner.Sleep(ctx, c.cfg.Clock, wait.Jitter(backoff.Exponential(retryMin, retryMax, failures), jitter))
 	}
 }
 
@@ -118,16 +118,6 @@ func (c *Client) isClosed() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.closed
-}
-
-// sleep returns after d by the clock, or when ctx ends.
-func sleep(ctx context.Context, clk clock.Clock, d time.Duration) {
-	timer := clk.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C():
-	}
 }
 
 // Run probes the driver periodically and reconnects, until ctx ends or the client is closed. While the

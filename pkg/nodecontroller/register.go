@@ -13,6 +13,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	cloudprovider "k8s.io/cloud-provider"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 )
 
 // GetStaticNodesWithSpec returns the configured nodes, with name and capacity.
@@ -42,12 +45,8 @@ func (nc *NodeController) RegisterNodes(nodes *v1.NodeList, retryCount int, retr
 		if round >= retryCount {
 			return ErrRegistration
 		}
-		if round > 0 {
-			select {
-			case <-nc.ctx.Done():
-				return fmt.Errorf("registering nodes: %w", context.Cause(nc.ctx))
-			case <-time.After(retryInterval):
-			}
+		if round > 0 && !runner.Sleep(nc.ctx, clock.RealClock{}, retryInterval) {
+			return fmt.Errorf("registering nodes: %w", context.Cause(nc.ctx))
 		}
 		pending = slices.DeleteFunc(pending, func(node v1.Node) bool {
 			return nc.logError("register a node", func() error { return nc.createNode(node) }) == nil

@@ -155,10 +155,8 @@ func (m *Monitor) resume(ctx context.Context) bool {
 			m.metrics.errors.Inc()
 			klog.FromContext(ctx).Error(err, "Failed to read the last report of this node, retrying", "after", m.cfg.Interval)
 		}
-		select {
-		case <-ctx.Done():
+		if !runner.Sleep(ctx, m.cfg.Clock, m.cfg.Interval) {
 			return false
-		case <-m.cfg.Clock.After(m.cfg.Interval):
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -88,7 +89,7 @@ func (r *reporter) set(volumes []volume.VolumeReport) {
 	defer r.mu.Unlock()
 	if !reflect.DeepEqual(r.volumes, volumes) {
 		r.volumes = volumes
-		r.wake()
+		runner.Signal(r.changed)
 	}
 }
 
@@ -97,7 +98,7 @@ func (r *reporter) setNetwork(network *volume.NodeNetwork) {
 	defer r.mu.Unlock()
 	if !reflect.DeepEqual(r.network, network) {
 		r.network = network
-		r.wake()
+		runner.Signal(r.changed)
 	}
 }
 
@@ -107,7 +108,7 @@ func (r *reporter) volumeUnmounted() {
 	defer r.mu.Unlock()
 	r.holdAt = r.cfg.Clock.Now()
 	r.holdUntil = r.holdAt.Add(holdPollWindow)
-	r.wake()
+	runner.Signal(r.changed)
 }
 
 // extendHoldPoll keeps the polling up for a volume that is still staged. It may be fenced at any time,
@@ -116,13 +117,6 @@ func (r *reporter) extendHoldPoll(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.holdUntil = now.Add(holdPollWindow)
-}
-
-func (r *reporter) wake() {
-	select {
-	case r.changed <- struct{}{}:
-	default:
-	}
 }
 
 func (r *reporter) ready() error {

@@ -8,6 +8,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 )
 
 // loadOperations queues the operations that the previous leader has left. It retries until they can
@@ -23,10 +25,7 @@ func (ctrl *ProvisionController) loadOperations(ctx context.Context) {
 		delay := min(ctrl.retryDelay(failures), defaultRetry)
 		klog.FromContext(ctx).Error(err, "Failed, trying again", "failures", failures, "after", delay)
 		ctrl.reportNotStarted(ctx, err.Error())
-		select {
-		case <-ctx.Done():
-		case <-ctrl.clock.After(delay):
-		}
+		runner.Sleep(ctx, ctrl.clock, delay)
 		begun, err = durable.Begun(ctx, ctrl.inherit)
 	}
 	// No event handler was there to forget the objects that were deleted in the meantime.

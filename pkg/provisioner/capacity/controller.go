@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/cache"
@@ -126,15 +125,5 @@ func (c *Controller) Refresh(class string, affinity *v1.VolumeNodeAffinity) {
 		if matches {
 			c.queue.refresh(it)
 		}
-	}
-}
-
-// pause returns false if ctx ends first.
-func (c *Controller) pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-c.cfg.Clock.After(d):
-		return true
 	}
 }

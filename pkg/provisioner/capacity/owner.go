@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 )
 
 // These names are external-provisioner's, so that either program can manage the other's objects.
@@ -129,7 +131,7 @@ func (c *Controller) awaitOwner(ctx context.Context) bool {
 			klog.FromContext(ctx).Error(err, "Cannot publish storage capacity")
 			c.cfg.Report(err)
 		}
-		if !c.pause(ctx, c.access.max) {
+		if !runner.Sleep(ctx, c.cfg.Clock, c.access.max) {
 			return false
 		}
 	}

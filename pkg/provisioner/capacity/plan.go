@@ -98,17 +98,14 @@ func (g *desired) wants(it item) (wanted, known bool) {
 const debounce = 100 * time.Millisecond
 
 func (c *Controller) triggerPlan() {
-	select {
-	case c.changed <- struct{}{}:
-	default:
-	}
+	runner.Signal(c.changed)
 }
 
 // firstPlan retries until there is a plan, and queues the obsolete objects. It returns false if ctx ends
 // first.
 func (c *Controller) firstPlan(ctx context.Context) bool {
 	for !c.replan(ctx) {
-		if !c.pause(ctx, c.cfg.RetryIntervalStart) {
+		if !runner.Sleep(ctx, c.cfg.Clock, c.cfg.RetryIntervalStart) {
 			return false
 		}
 	}
@@ -128,7 +125,7 @@ func (c *Controller) runPlanner(ctx context.Context) {
 			return
 		case <-c.changed:
 		}
-		if !c.pause(ctx, debounce) {
+		if !runner.Sleep(ctx, c.cfg.Clock, debounce) {
 			return
 		}
 		select {
@@ -136,7 +133,7 @@ func (c *Controller) runPlanner(ctx context.Context) {
 		default:
 		}
 		if !c.replan(ctx) {
-			if !c.pause(ctx, c.cfg.RetryIntervalStart) {
+			if !runner.Sleep(ctx, c.cfg.Clock, c.cfg.RetryIntervalStart) {
 				return
 			}
 			c.triggerPlan()

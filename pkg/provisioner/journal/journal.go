@@ -10,6 +10,8 @@ import (
 	"github.com/google/uuid"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 )
 
 // Errors of a Journal.
@@ -88,7 +90,7 @@ func (j *Journal) Put(ctx context.Context, key, value string) error {
 	delete(j.removals, key)
 	j.puts = append(j.puts, p)
 	j.mu.Unlock()
-	j.signal()
+	runner.Signal(j.wake)
 	select {
 	case err := <-p.done:
 		if err != nil && !replaces {
@@ -108,7 +110,7 @@ func (j *Journal) Remove(key string) {
 	j.mu.Lock()
 	j.removals[key] = true
 	j.mu.Unlock()
-	j.signal()
+	runner.Signal(j.wake)
 }
 
 // Records returns a copy of the acknowledged records.
@@ -130,13 +132,6 @@ func (j *Journal) Outlasting() time.Duration {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.outlasting
-}
-
-func (j *Journal) signal() {
-	select {
-	case j.wake <- struct{}{}:
-	default:
-	}
 }
 
 // close fails all pending and future puts.

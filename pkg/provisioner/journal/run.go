@@ -14,6 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 )
 
 const (
@@ -208,12 +210,8 @@ func (j *Journal) writePage(ctx context.Context, p *page, puts map[string]string
 		if errors.Is(err, ErrTakenOver) || refused(err) || ctx.Err() != nil || j.cfg.Clock.Since(began) >= j.cfg.Timeout {
 			return j.explain("writing", j.pageName(p.number), err)
 		}
-		timer := j.cfg.Clock.NewTimer(backoff.Step())
-		select {
-		case <-ctx.Done():
-			timer.Stop()
+		if !runner.Sleep(ctx, j.cfg.Clock, backoff.Step()) {
 			return j.explain("writing", j.pageName(p.number), err)
-		case <-timer.C():
 		}
 	}
 }
