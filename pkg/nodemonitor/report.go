@@ -2,7 +2,6 @@ package nodemonitor
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
@@ -11,10 +10,10 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -213,15 +212,12 @@ func (r *reporter) write(ctx context.Context, report volume.NodeReport) error {
 	if err != nil {
 		return err
 	}
-	body, err := json.Marshal(map[string]any{"metadata": map[string]any{
+	body := map[string]any{"metadata": map[string]any{
 		"annotations": map[string]string{volume.NodeReportKey(r.cfg.Drivers.Name()): value},
-	}})
-	if err != nil {
-		return fmt.Errorf("encoding the report: %w", err)
-	}
+	}}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if _, err := r.cfg.Client.StorageV1().CSINodes().Patch(ctx, r.cfg.NodeName, types.MergePatchType, body, metav1.PatchOptions{}); err != nil {
+	if _, err := kube.MergePatch(ctx, r.cfg.Client.StorageV1().CSINodes(), r.cfg.NodeName, body); err != nil {
 		return fmt.Errorf("writing annotation %s of CSINode %s: %w", volume.NodeReportKey(r.cfg.Drivers.Name()), r.cfg.NodeName, err)
 	}
 	r.metrics.reports.WithLabelValues("written").Inc()

@@ -3,7 +3,6 @@ package snapshotter
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -11,7 +10,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
@@ -31,13 +29,9 @@ func (r *reconciler) patch(ctx context.Context, c *content, metadata, status fie
 		body, subresources = fields{"metadata": metadata, "status": status}, []string{"status"}
 	}
 	metadata["resourceVersion"] = c.ResourceVersion
-	data, err := json.Marshal(body)
-	if err != nil {
-		return nil, fmt.Errorf("encoding a patch: %w", err)
-	}
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
-	u, err := r.cfg.Dynamic.Resource(r.resource("contents")).Patch(ctx, c.Name, types.MergePatchType, data, metav1.PatchOptions{}, subresources...)
+	u, err := kube.MergePatch(ctx, r.cfg.Dynamic.Resource(r.resource("contents")), c.Name, body, subresources...)
 	if err != nil {
 		return nil, fmt.Errorf("updating content %s: %w", c.Name, err)
 	}

@@ -2,7 +2,6 @@ package capacity
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,8 +10,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
 
 func quantity(bytes int64) *resource.Quantity { return resource.NewQuantity(bytes, resource.BinarySI) }
@@ -76,13 +76,9 @@ func (c *Controller) patch(ctx context.Context, object *storagev1.CSIStorageCapa
 	if size.largest != nil {
 		body["maximumVolumeSize"] = quantity(*size.largest)
 	}
-	patch, err := json.Marshal(body)
-	if err != nil {
-		return fmt.Errorf("writing a patch of CSIStorageCapacity %s/%s: %w", object.Namespace, object.Name, err)
-	}
 	var patched *storagev1.CSIStorageCapacity
-	err = c.write(ctx, "patch", func(ctx context.Context) (err error) {
-		patched, err = c.cfg.Client.StorageV1().CSIStorageCapacities(object.Namespace).Patch(ctx, object.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	err := c.write(ctx, "patch", func(ctx context.Context) (err error) {
+		patched, err = kube.MergePatch(ctx, c.cfg.Client.StorageV1().CSIStorageCapacities(object.Namespace), object.Name, body)
 		return err
 	})
 	if apierrors.IsNotFound(err) {

@@ -2,7 +2,6 @@ package nodedeployment
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"time"
 
@@ -10,9 +9,9 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -151,17 +150,14 @@ func decide(s situation) decision {
 // claim may be trimmed. If the role allows only updates, as external-provisioner's does, it reads the whole
 // claim first.
 func (s *Sharer) acquire(ctx context.Context, claim *v1.PersistentVolumeClaim) error {
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+	patch := map[string]any{"metadata": map[string]any{
 		"uid": claim.UID, "resourceVersion": claim.ResourceVersion,
 		"annotations": map[string]string{provisioner.AnnotationSelectedNode: s.cfg.Node},
-	}})
-	if err != nil {
-		return fmt.Errorf("encoding a patch: %w", err)
-	}
+	}}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 	defer cancel()
 	claims := s.cfg.Client.CoreV1().PersistentVolumeClaims(claim.Namespace)
-	_, err = claims.Patch(ctx, claim.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	_, err := kube.MergePatch(ctx, claims, claim.Name, patch)
 	if !apierrors.IsForbidden(err) {
 		return err
 	}
