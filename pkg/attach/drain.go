@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
 )
 
 // errDraining rejects new calls during a drain. The next leader resumes the work.
@@ -62,7 +64,7 @@ func (c *Controller) finishCall(err error) {
 	c.drain.mu.Lock()
 	defer c.drain.mu.Unlock()
 	c.drain.inFlight--
-	if err != nil && !isFinalAnswer(err) {
+	if err != nil && !csirequest.IsFinalAnswer(err) {
 		c.drain.abandonedAt = c.cfg.Clock.Now()
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -20,12 +21,7 @@ func mayLand(err error) bool {
 		return false
 	}
 	code, ok := codeOf(err)
-	return !ok || interrupted(code)
-}
-
-// interrupted reports whether a gRPC code means that the call ended without a result.
-func interrupted(code codes.Code) bool {
-	return code == codes.DeadlineExceeded || code == codes.Canceled || code == codes.Unavailable || code == codes.Aborted
+	return !ok || csirequest.Interrupted(code)
 }
 
 // lateUntil holds the time until which each kind of Late call may take effect.
@@ -76,12 +72,6 @@ func (e *keyEntry) recordLate(kind Late, err error, now time.Time, grace time.Du
 
 // remembered reports whether late calls keep the key in the ledger.
 func (e *keyEntry) remembered(now time.Time) bool { return e.late.at(now) != Late{} }
-
-// isFinalAnswer reports whether err proves that the driver received and finished the call.
-func isFinalAnswer(err error) bool {
-	code, ok := codeOf(err)
-	return ok && !interrupted(code) && code != codes.ResourceExhausted
-}
 
 // codeOf is the gRPC code of an error of the driver; ok is false for others.
 func codeOf(err error) (code codes.Code, ok bool) {

@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -192,7 +193,7 @@ func (c *Controller) firstTransientError(it item, err error) bool {
 		return true
 	}
 	code, _ := codeOf(err)
-	return interrupted(code)
+	return csirequest.Interrupted(code)
 }
 
 // reconcileAttachment handles a VolumeAttachment that was queued without a key.

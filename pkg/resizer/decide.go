@@ -1,14 +1,11 @@
 package resizer
 
 import (
-	"slices"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -62,6 +59,5 @@ func callEnded(err error, before bool) bool {
 	if volume.OutcomeOf(err) == volume.OutcomeRetry {
 		return before // it was not sent
 	}
-	st, answered := status.FromError(err)
-	return answered && !slices.Contains([]codes.Code{codes.Canceled, codes.DeadlineExceeded, codes.Unavailable, codes.ResourceExhausted, codes.Aborted}, st.Code())
+	return csirequest.IsFinalAnswer(err)
 }

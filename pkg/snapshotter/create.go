@@ -6,11 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
+	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/controlloop"
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/order"
 )
@@ -97,7 +94,7 @@ func (r *reconciler) recordFailedCall(ctx context.Context, c *content, req reque
 	if err != nil {
 		return err
 	}
-	if answered(cause) {
+	if csirequest.IsFinalAnswer(cause) {
 		return r.clearRequest(ctx, c)
 	}
 	// A wrong parameter may be why the driver never answers.
@@ -106,13 +103,6 @@ func (r *reconciler) recordFailedCall(ctx context.Context, c *content, req reque
 	}
 	_, err = r.recordRequest(ctx, c, req)
 	return err
-}
-
-// answered reports whether the driver is no longer at work on a failed call. Drivers choose their codes to suit
-// csi-snapshotter, so these are the same.
-func answered(err error) bool {
-	st, ok := status.FromError(err)
-	return ok && !slices.Contains([]codes.Code{codes.Canceled, codes.DeadlineExceeded, codes.Unavailable, codes.Aborted, codes.ResourceExhausted}, st.Code())
 }
 
 // begin orders a create with the other calls on its volumes. A fence cancels the returned context.

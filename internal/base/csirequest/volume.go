@@ -1,5 +1,5 @@
 // Package csirequest builds the parts that several requests to the driver have in common: the volume, its
-// capability and the secrets.
+// capability and the secrets. It also knows which errors end a call.
 package csirequest
 
 import (

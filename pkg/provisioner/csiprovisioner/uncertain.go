@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -33,12 +34,7 @@ type uncertainty struct {
 // hasAnswered reports whether an error shows that the driver has finished the call. These are the errors that
 // external-provisioner takes as final.
 func hasAnswered(err error) bool {
-	switch status.Code(err) {
-	case codes.Canceled, codes.DeadlineExceeded, codes.Unavailable, codes.Aborted:
-		return false
-	default:
-		return true
-	}
+	return !csirequest.Interrupted(status.Code(err))
 }
 
 // ended records a failed call that reached the driver. proof means that this call created nothing,
