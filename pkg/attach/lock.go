@@ -3,6 +3,7 @@ package attach
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -309,15 +310,10 @@ func (c *keyLock) release() {
 // wake removes and returns the lock waiters and, if changed, the state waiters. Without that
 // distinction, two items blocked by a third would wake each other forever.
 func (v *volumeEntry) wake(changed bool) []waiter {
-	var list []waiter
-	for p := range v.lockWaiters {
-		list = append(list, p)
-	}
+	list := slices.Collect(maps.Keys(v.lockWaiters))
 	v.lockWaiters = nil
 	if changed {
-		for p := range v.stateWaiters {
-			list = append(list, p)
-		}
+		list = slices.AppendSeq(list, maps.Keys(v.stateWaiters))
 		v.stateWaiters = nil
 	}
 	return list

@@ -43,10 +43,7 @@ func (g *manualDetaches) find(uid types.UID) (manualDetach, bool) {
 func (g *manualDetaches) set(uid types.UID, x manualDetach) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.seen == nil {
-		g.seen = map[types.UID]manualDetach{}
-	}
-	g.seen[uid] = x
+	put(&g.seen, uid, x)
 }
 
 func (g *manualDetaches) forget(uid types.UID) {

@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -33,23 +33,7 @@ const (
 
 // FinalizerName returns the finalizer of VolumeAttachments and PersistentVolumes. It matches
 // external-attacher's, so either can replace the other.
-func FinalizerName(driver string) string { return "external-attacher/" + sanitize(driver) }
-
-// sanitize makes a driver's name fit for a finalizer, as external-attacher does.
-func sanitize(driver string) string {
-	name := strings.Map(func(r rune) rune {
-		switch {
-		case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9', r == '-':
-			return r
-		default:
-			return '-'
-		}
-	}, driver)
-	if strings.HasSuffix(name, "-") {
-		name += "X"
-	}
-	return name
-}
+func FinalizerName(driver string) string { return "external-attacher/" + leader.SanitizeName(driver) }
 
 func without(finalizers []string, name string) []string {
 	return slices.DeleteFunc(slices.Clone(finalizers), func(f string) bool { return f == name })
