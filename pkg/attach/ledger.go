@@ -8,9 +8,9 @@ import (
 
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/resourceversion"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -164,7 +164,7 @@ func (l *ledger) observe(va *storagev1.VolumeAttachment, res resolution) (fresh,
 			l.byPV[pv] = append(l.byPV[pv], r)
 		}
 		fresh = true
-	case r.gone || older(va, r.va):
+	case r.gone || kube.IsOlder(va, r.va):
 		return false, false
 	default:
 		foreign = !r.intent && !slices.Contains(r.va.Finalizers, l.finalizer) && slices.Contains(va.Finalizers, l.finalizer)
@@ -232,7 +232,7 @@ func (l *ledger) observeWrite(va *storagev1.VolumeAttachment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r, ok := l.refs[va.UID]
-	if !ok || r.gone || older(va, r.va) {
+	if !ok || r.gone || kube.IsOlder(va, r.va) {
 		return
 	}
 	r.va = va
@@ -325,10 +325,4 @@ func sorted(refs []*ref) []*ref {
 		return cmp.Or(a.va.CreationTimestamp.Compare(b.va.CreationTimestamp.Time), cmp.Compare(a.va.UID, b.va.UID))
 	})
 	return list
-}
-
-// older reports whether a is certainly an older version than b.
-func older(a, b *storagev1.VolumeAttachment) bool {
-	c, err := resourceversion.CompareResourceVersion(a.ResourceVersion, b.ResourceVersion)
-	return err == nil && c < 0
 }

@@ -45,41 +45,32 @@ func NewTransform() cache.TransformFunc {
 
 // NewLeaseInformer watches the heartbeats of nodes and no other lease.
 func NewLeaseInformer(client kubernetes.Interface) (cache.SharedIndexInformer, error) {
-	inf := coordinationinformers.NewLeaseInformer(client, v1.NamespaceNodeLease, 0, cache.Indexers{})
-	if err := inf.SetTransform(Trim); err != nil {
-		return nil, fmt.Errorf("setting the transform of the lease informer: %w", err)
-	}
-	return inf, nil
+	return withTrim(coordinationinformers.NewLeaseInformer(client, v1.NamespaceNodeLease, 0, cache.Indexers{}))
 }
 
 // NewElectionInformer watches the Leases of all namespaces, except the heartbeats of nodes.
 func NewElectionInformer(client kubernetes.Interface) (cache.SharedIndexInformer, error) {
-	inf := coordinationinformers.NewFilteredLeaseInformer(client, metav1.NamespaceAll, 0, cache.Indexers{}, func(o *metav1.ListOptions) {
+	return withTrim(coordinationinformers.NewFilteredLeaseInformer(client, metav1.NamespaceAll, 0, cache.Indexers{}, func(o *metav1.ListOptions) {
 		o.FieldSelector = "metadata.namespace!=" + v1.NamespaceNodeLease
-	})
-	if err := inf.SetTransform(Trim); err != nil {
-		return nil, fmt.Errorf("setting the transform of the election informer: %w", err)
-	}
-	return inf, nil
+	}))
 }
 
 // NewStatefulSetInformer watches the metadata and size of StatefulSets. It is no part of the factory, for whose
 // informers readiness waits: the roles of older versions do not allow it.
 func NewStatefulSetInformer(client kubernetes.Interface) (cache.SharedIndexInformer, error) {
-	inf := appsinformers.NewStatefulSetInformer(client, metav1.NamespaceAll, 0, cache.Indexers{})
-	if err := inf.SetTransform(Trim); err != nil {
-		return nil, fmt.Errorf("setting the transform of the StatefulSet informer: %w", err)
-	}
-	return inf, nil
+	return withTrim(appsinformers.NewStatefulSetInformer(client, metav1.NamespaceAll, 0, cache.Indexers{}))
 }
 
 // NewBudgetInformer watches PodDisruptionBudgets. Like that of StatefulSets, it is no part of the factory.
 func NewBudgetInformer(client kubernetes.Interface) (cache.SharedIndexInformer, error) {
-	inf := policyinformers.NewPodDisruptionBudgetInformer(client, metav1.NamespaceAll, 0, cache.Indexers{})
-	if err := inf.SetTransform(Trim); err != nil {
-		return nil, fmt.Errorf("setting the transform of the PodDisruptionBudget informer: %w", err)
+	return withTrim(policyinformers.NewPodDisruptionBudgetInformer(client, metav1.NamespaceAll, 0, cache.Indexers{}))
+}
+
+func withTrim(informer cache.SharedIndexInformer) (cache.SharedIndexInformer, error) {
+	if err := informer.SetTransform(Trim); err != nil {
+		return nil, fmt.Errorf("setting the transform of an informer: %w", err)
 	}
-	return inf, nil
+	return informer, nil
 }
 
 // Trim drops the fields that no controller reads, which are most of a pod's size.

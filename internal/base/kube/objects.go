@@ -10,6 +10,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/resourceversion"
 	"k8s.io/component-helpers/storage/ephemeral"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
@@ -99,4 +100,10 @@ func CSISource(pv *v1.PersistentVolume) *v1.CSIPersistentVolumeSource {
 		return nil // the kubelet cannot mount it either
 	}
 	return translated.Spec.CSI
+}
+
+// IsOlder reports whether a is certainly an older version than b. It is false if they are not comparable.
+func IsOlder(a, b metav1.Object) bool {
+	order, err := resourceversion.CompareResourceVersion(a.GetResourceVersion(), b.GetResourceVersion())
+	return err == nil && order < 0
 }

@@ -8,7 +8,8 @@ import (
 
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/resourceversion"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
 
 // store has the existing objects, from the informer and from the responses to our writes. With the lagging
@@ -33,7 +34,7 @@ func (s *store) put(obj *storagev1.CSIStorageCapacity) (it item, count int) {
 	defer s.mu.Unlock()
 	it = itemOf(obj)
 	if known := s.byUID[obj.UID]; known != nil {
-		if older(obj, known) {
+		if kube.IsOlder(obj, known) {
 			it = itemOf(known)
 			return it, len(s.byItem[it])
 		}
@@ -45,12 +46,6 @@ func (s *store) put(obj *storagev1.CSIStorageCapacity) (it item, count int) {
 	}
 	s.byItem[it][obj.UID] = obj
 	return it, len(s.byItem[it])
-}
-
-// older compares resource versions. It is false if they are not comparable.
-func older(obj, known *storagev1.CSIStorageCapacity) bool {
-	order, err := resourceversion.CompareResourceVersion(obj.ResourceVersion, known.ResourceVersion)
-	return err == nil && order < 0
 }
 
 // remove drops an object, if known, and returns its item and that item's remaining number of objects.
