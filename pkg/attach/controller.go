@@ -76,7 +76,7 @@ func New(cfg Config) (*Controller, error) {
 	}
 	c.ledger = newLedger(cfg.DriverName, cfg.Clock.Now)
 	c.ledger.grace = min(cfg.HoldOff, graceMax)
-	if err := c.register(cfg.Registry); err != nil {
+	if err := c.metrics.set.Register(cfg.Registry, newCollector(c)); err != nil {
 		return nil, fmt.Errorf("registering metrics of attach: %w", err)
 	}
 	return c, nil

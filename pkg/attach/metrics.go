@@ -37,10 +37,6 @@ func newMetrics() *controllerMetrics {
 	}
 }
 
-func (c *Controller) register(r metrics.KubeRegistry) error {
-	return c.metrics.set.Register(r, newCollector(c))
-}
-
 // collector reads the queues and the ledger at scrape time.
 type collector struct {
 	metricset.Collector

@@ -111,7 +111,7 @@ func NewNodeController(
 // With syncNodeStatus they probe each kubelet every period. Otherwise they monitor the kubelets'
 // heartbeats.
 func (nc *NodeController) Run(period time.Duration, syncNodeList, syncNodeStatus bool) {
-	if err := nc.metrics.register(nc.registry); err != nil {
+	if err := nc.metrics.set.Register(nc.registry); err != nil {
 		klog.FromContext(nc.ctx).Error(err, "Some metrics are missing")
 	}
 	if syncNodeStatus {

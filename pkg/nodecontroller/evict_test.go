@@ -140,7 +140,7 @@ func TestRefusalsAndRemovalsAreReported(t *testing.T) {
 		})
 		recorder, registry := record.NewFakeRecorder(100), metrics.NewKubeRegistry()
 		nc := monitoring(server, time.Minute, WithEventRecorder(recorder), WithRegistry(registry))
-		must(t, nc.metrics.register(registry))
+		must(t, nc.metrics.set.Register(registry))
 		server.monitor(nc, 70*time.Second, "node0", "node1")
 		close(recorder.Events)
 		got := map[string]int{}

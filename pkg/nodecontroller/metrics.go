@@ -27,8 +27,3 @@ func newMetrics() *nodeMetrics {
 			"Pods of failed nodes that were removed, and evictions of them that a disruption budget refused.", "result"),
 	}
 }
-
-// register does nothing without a registry. The metrics have no effect then.
-func (m *nodeMetrics) register(registry metrics.KubeRegistry) error {
-	return m.set.Register(registry)
-}

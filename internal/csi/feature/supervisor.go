@@ -13,6 +13,7 @@ import (
 	"k8s.io/component-base/metrics"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -54,11 +55,11 @@ type Supervisor struct {
 // NewSupervisor registers the gauge of Features. The channel from driverChanged is closed when the driver next
 // reconnects. The calls of a feature that is stopped are cancelled after grace.
 func NewSupervisor(registry metrics.KubeRegistry, driverChanged func() <-chan struct{}, grace time.Duration) (*Supervisor, error) {
-	gauge := metrics.NewGaugeVec(&metrics.GaugeOpts{
-		Name: "ha_sidecar_feature_available", Help: "1 if the driver and the API server have what a feature of the resizer or snapshotter needs.", StabilityLevel: metrics.ALPHA,
-	}, []string{"feature"})
-	if err := registry.Register(gauge); err != nil {
-		return nil, fmt.Errorf("registering the metric of Features: %w", err)
+	var set metricset.Set
+	gauge := set.GaugeVec("ha_sidecar_feature_available",
+		"1 if the driver and the API server have what a feature of the resizer or snapshotter needs.", "feature")
+	if err := set.Register(registry); err != nil {
+		return nil, err
 	}
 	return &Supervisor{driverChanged: driverChanged, grace: grace, gauge: gauge, lacks: map[string]string{}, features: map[string][]string{}}, nil
 }

@@ -51,7 +51,7 @@ func New(cfg Config) (*Controller, error) {
 		return nil, fmt.Errorf("watching CSIStorageCapacity objects: %w", err)
 	}
 	c.storeSynced = registration.HasSynced
-	if err := c.register(cfg.Registry); err != nil {
+	if err := c.metrics.set.Register(cfg.Registry, newCollector(c)); err != nil {
 		return nil, fmt.Errorf("registering metrics of capacity: %w", err)
 	}
 	return c, nil

@@ -35,10 +35,6 @@ func result(err error) string {
 	return "ok"
 }
 
-func (c *Controller) register(r metrics.KubeRegistry) error {
-	return c.metrics.set.Register(r, newCollector(c))
-}
-
 // collector computes gauges at scrape time. The first three have external-provisioner's names.
 type collector struct {
 	metricset.Collector
