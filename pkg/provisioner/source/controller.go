@@ -24,11 +24,12 @@ func (p *Protection) Run(ctx context.Context) error {
 		return nil // ctx ended
 	}
 	queue := p.startQueue()
-	registration, err := p.claims.AddEventHandler(kube.OnChange(p.onClaim))
+	_, removeHandler, err := kube.Handlers{p.claims: kube.OnChange(p.onClaim)}.Add()
 	if err != nil {
 		queue.ShutDown()
 		return fmt.Errorf("watching claims for their data sources: %w", err)
 	}
+	defer removeHandler()
 	var workers sync.WaitGroup
 	for range p.cfg.Threads {
 		workers.Go(func() {
@@ -39,9 +40,6 @@ func (p *Protection) Run(ctx context.Context) error {
 	p.runSweeps(ctx)
 	queue.ShutDown()
 	workers.Wait()
-	if err := p.claims.RemoveEventHandler(registration); err != nil {
-		return fmt.Errorf("removing the event handler for claims: %w", err)
-	}
 	return nil
 }
 
