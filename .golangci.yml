@@ -58,6 +58,8 @@ linters:
         - {pattern: '^volume\.(PowerTaintValue|OutOfServiceValue)$', msg: "ask internal/node/nodestate"}
         - {pattern: '^volume\.(ScopeKey|AnnotationNetworkFilesystem)$', msg: "ask move.Reader"}
         - {pattern: '^move\.(NamesDiskFilesystem|LooksLikeSharedDisk)$', msg: "ask move.Reader"}
+        - {pattern: '^move\.Reader\.CheckScope$', msg: "ask Covers whether a pod is covered"}
+        - {pattern: '^v1\.CSIDriverSpec\.AttachRequired$', msg: "ask kube.AttachRequired"}
         - {pattern: '^v1\.(PodRunning|PodReady)$', pkg: '^k8s\.io/api/core/v1$', msg: "ask move how far the successor is"}
         - {pattern: '^(intstr\.(GetScaledValueFromIntOrPercent|GetValueFromIntOrPercent|IntOrString\.(IntValue|IntVal|StrVal))|(budget\.Domain|failover\.Brake|status\.Breaker)\.(Limit|SilentLimit))$', msg: "ask internal/moving/budget for the limit"}
         - {pattern: '^(classfence\.(Detach|Network)|failover\.Fence(Unpublish|Network|Power)|status\.PowerFence|volume\.(AnnotationPowerFence|NetworkFenceKey|NetworkFenceOf))$', msg: "ask what a fence does, and not which kind it is"}
@@ -154,6 +156,10 @@ linters:
       # Only move decides about an opt-out and a shared disk. The others name, check or set an annotation, or sort volumes for a proof.
       - {path: '^(internal/moving/move|test)/|_test\.go$', linters: [forbidigo], text: ask move.Reader}
       - {path: '^(pkg/failover/handlers|internal/report/(survey/annotations|dependency/drivers)|internal/cli/fencetest/(cleanup|scratch)|internal/fence/classfence/sort)\.go$', linters: [forbidigo], text: ask move.Reader}
+      # These two need the reason why a pod is not covered.
+      - {path: '^(internal/moving/move/|pkg/failover/reader\.go|internal/cli/confirmoff/preview\.go)|_test\.go$', linters: [forbidigo], text: ask Covers}
+      # inject reads manifests, and kri plays the kubelet.
+      - {path: '^(internal/base/kube|internal/cli/inject|pkg/kri|test)/|_test\.go$', linters: [forbidigo], text: ask kube.AttachRequired}
       # hacontroller without a plan has no caches of claims and classes.
       - {path: ^pkg/hacontroller/rule\.go, linters: [forbidigo], text: LooksLikeSharedDisk}
       # The others ask about other pods: a sidecar, a webhook, the control plane, or a mount that has not failed yet.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 )
@@ -88,6 +89,19 @@ func (p pinnedVolumes) localTo(node *v1.Node) (names []string) {
 
 func (f *file) erasesDisks(node *v1.Node) bool {
 	return slices.ContainsFunc(f.devicesOf(node), func(d device) bool { return d.erasesDisks(node) })
+}
+
+// DataAtRisk says what data a stop of the node's machine would erase, or returns "".
+func (c *Controller) DataAtRisk(name string) string {
+	node, err := c.nodes.Get(name)
+	if err != nil || !c.file.Load().erasesDisks(node) {
+		return ""
+	}
+	volumes, _ := c.volumes.List(labels.Everything()) // listers do not fail
+	if names := findPinnedVolumes(volumes).localTo(node); len(names) > 0 {
+		return "that erases its local PersistentVolumes (" + listNames(names) + ")"
+	}
+	return ""
 }
 
 // findObstacle names the data that a node loses with its disks, or returns "".

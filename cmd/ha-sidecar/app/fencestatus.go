@@ -41,6 +41,15 @@ func (c *controllers) fenceWaits() (waits []status.Wait) {
 	return waits
 }
 
+func (c *controllers) dataAtRisk(node string) string {
+	for _, f := range c.fences {
+		if f.dataAtRisk != nil {
+			return f.dataAtRisk(node)
+		}
+	}
+	return ""
+}
+
 func (c *controllers) fenceCaveats() (checks []move.Check) {
 	for _, f := range c.fences {
 		if f.caveats != nil {

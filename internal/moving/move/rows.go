@@ -75,7 +75,7 @@ var rows = slices.Concat(waits, []Row{
 	{
 		Reason: UnorderedMounts, Effect: Refuses, Pages: AtOnce,
 		Meaning:    "nothing keeps the pod's successor from mounting a volume that the old node still writes",
-		Remedy:     "drain the node by hand, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm",
+		Remedy:     "restore the node's path to the storage; or drain the node by hand, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm",
 		Prevention: "annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm",
 	},
 	{Reason: SharedDisk, Effect: Refuses, Pages: AtOnce, Meaning: "a move could mount a disk filesystem on two nodes, which ruins it", Remedy: "make the volume ReadWriteOnce, or stop all its pods and start them on one node once the old node has unmounted it; if it is in fact a network filesystem, annotate its claim or StorageClass ha-sidecar.io/network-filesystem=true"},

@@ -43,6 +43,9 @@ func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane
 	held := hold.Of(node, t.cfg.Drivers.Name())
 	s.NodeCordoned, s.NodeHeld, s.NodeFenced = node.Spec.Unschedulable, held.Tainted, len(held.FencedThisBoot()) > 0
 	s.Spared, s.FailedPeer = cmp.Or(plane.WhyNeeded(name), record.Subject.Spared), plane.FailedPeer(name)
+	if silent && s.Spared == "" {
+		s.Spared = t.cfg.DataAtRisk(name)
+	}
 	if slices.ContainsFunc(t.allPodsOn(name), func(pod *v1.Pod) bool { return t.reader.VetoOf(pod).Reason != "" }) {
 		s.Spared = cmp.Or(s.Spared, "a pod there has opted out")
 	}

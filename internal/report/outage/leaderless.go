@@ -32,7 +32,8 @@ func Read(ctx context.Context, client kubernetes.Interface, namespace string, cl
 	t, err := New(Config{
 		Drivers: volume.ClusterDrivers(nil, nil), Health: idle, Failover: idle,
 		Operations: func() []move.Progress { return nil }, FenceWaits: func() []status.Wait { return nil },
-		Client: client, Informers: caches, StatefulSets: statefulSets, Registry: metrics.NewKubeRegistry(), Clock: clk,
+		DataAtRisk: func(string) string { return "" },
+		Client:     client, Informers: caches, StatefulSets: statefulSets, Registry: metrics.NewKubeRegistry(), Clock: clk,
 	})
 	if err != nil {
 		return nil, err

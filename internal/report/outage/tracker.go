@@ -70,6 +70,8 @@ type Config struct {
 	// Operations returns the moves under way, and FenceWaits what the fence waits for.
 	Operations func() []move.Progress
 	FenceWaits func() []status.Wait
+	// DataAtRisk says what data a stop of a node's machine would erase, or returns "".
+	DataAtRisk func(node string) string
 	// OptIn is --failover-scope=opt-in.
 	OptIn bool
 	// MayWrite is true while the process enforces and leads.
@@ -188,15 +190,11 @@ func (t *Tracker) Run(ctx context.Context) error {
 		case <-time.After(interval):
 		}
 		// A panic must not end a process that moves pods.
-		if err := runner.Recover(klog.FromContext(ctx), uncounted{}, func() error { return t.check(ctx) }); err != nil {
+		if err := runner.Recover(klog.FromContext(ctx), nil, func() error { return t.check(ctx) }); err != nil {
 			klog.FromContext(ctx).V(2).Info("Failed to complete the history of moves, retrying", "err", err)
 		}
 	}
 }
-
-type uncounted struct{}
-
-func (uncounted) Inc() {}
 
 func (t *Tracker) check(ctx context.Context) error {
 	found := t.find()

@@ -71,7 +71,7 @@ func (n *night) attendTo(o status.Outage) {
 	var hidden bool
 	within := commandHelpsWithin
 	n.do(func() {
-		hidden = n.attacherFaultIsHidden()
+		hidden = n.attacherFaultIsHidden() || n.deviceFaultIsHidden(o)
 		if o.Command == "" {
 			within = repairHelpsWithin
 			n.repair(o)
@@ -103,6 +103,13 @@ func (n *night) attacherFaultIsHidden() bool {
 		}
 	}
 	return n.attacher.down || n.attacher.fails
+}
+
+// deviceFaultIsHidden reports whether the power device of a paused node is broken. The pause forbids the calls that
+// would show it.
+func (n *night) deviceFaultIsHidden(o status.Outage) bool {
+	broken := n.devices[o.Node] != nil || !n.machine(o.Node).hasPower()
+	return broken && !n.noPower && o.Reason == "Paused"
 }
 
 // wantNoHarm leaves out a pod that stops with its owner, and the workload that its user changes.

@@ -32,6 +32,7 @@ func TestMachineIsSparedIfAStopErasesItsLocalVolumes(t *testing.T) {
 		w.run(2 * time.Minute)
 		w.wantSwitched()
 		w.wantEvent("NoPowerFence", "nvme", "localDisks: expendable")
+		w.wantMention(w.outageOf("db-4").Remedy, "do not switch off node n4, because that erases")
 		w.writeFile(strings.ReplaceAll(rightEntries, "agent:", "localDisks: expendable, agent:"))
 		w.awaitTaint("n4")
 	})
