@@ -301,7 +301,15 @@ func TestPodThatSharesNothingChangesNoOtherOutcome(t *testing.T) {
 		w.add(rapid.SliceOf(rapid.SampledFrom([]string{
 			"attached own " + node, "verdict own " + node, "verdict own everywhere", "volume own unclaimed", "volume own without-cluster", "remove claim own",
 		})).Draw(t, "its volume")...)
-		if diff := cmp.Diff(before, outcomes()); diff != "" {
+		after := outcomes()
+		// One volume that works keeps the network fence off a node that responds, even for a pod that cannot stop (ADR 61).
+		for key := range before {
+			if w.policy.Fence == FenceNetwork && key.Node == node && strings.Contains(before[key]+after[key], string(CodeCannotStop)) {
+				delete(before, key)
+				delete(after, key)
+			}
+		}
+		if diff := cmp.Diff(before, after); diff != "" {
 			t.Fatalf("outcomes (-without +with the pod):\n%s", diff)
 		}
 	})
