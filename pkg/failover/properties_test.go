@@ -293,6 +293,8 @@ func TestPodThatSharesNothingChangesNoOtherOutcome(t *testing.T) {
 		}
 		before := outcomes()
 		node := w.pods["default/p-0"].Spec.NodeName
+		hasLostAll := func() bool { return planNode(newClusterView(w.snapshot(), w.now), node).lostStorage }
+		hadLostAll := hasLostAll()
 		traits := drawTraits(t, node)
 		if w.policy.Fence == FenceNetwork || w.policy.Fence == FencePower {
 			traits = strings.ReplaceAll(traits, optOut, "")
@@ -302,9 +304,9 @@ func TestPodThatSharesNothingChangesNoOtherOutcome(t *testing.T) {
 			"attached own " + node, "verdict own " + node, "verdict own everywhere", "volume own unclaimed", "volume own without-cluster", "remove claim own",
 		})).Draw(t, "its volume")...)
 		after := outcomes()
-		// One volume that works keeps the network fence off a node that responds, even for a pod that cannot stop (ADR 61).
+		// The network fence cuts off a node that responds only if it has lost all volumes, including this pod's (ADR 61).
 		for key := range before {
-			if w.policy.Fence == FenceNetwork && key.Node == node && strings.Contains(before[key]+after[key], string(CodeCannotStop)) {
+			if key.Node == node && hadLostAll != hasLostAll() {
 				delete(before, key)
 				delete(after, key)
 			}

@@ -205,8 +205,8 @@ type uptime struct {
 	// keptItsPod is true if optedOutPod was never deleted.
 	keptItsPod bool
 	// pagedAt has the seconds of the scrapes at which the pager fired, and breakerOpenAt those with an open breaker.
-	pagedAt, breakerOpenAt []int
-	trace                  string
+	pagedAt, breakerOpenAt, awaitsHoldAt []int
+	trace                                string
 }
 
 func (u uptime) secondsDown() (n int) {

@@ -332,7 +332,7 @@ func (n *night) leaveUnattended() {
 	for _, g := range gaps {
 		after, total := longOutagePagesWithin, "outagesThatEndedUnattended"
 		if g.to == n.second {
-			after, total = min(after, n.record.allowForTrial(g, n.pageDueAfter)), "outagesThatNeededAPerson"
+			after, total = min(after, n.record.allowForLimits(g, n.pageDueAfter)), "outagesThatNeededAPerson"
 		}
 		if n.wasCuredByReboot(g) && len(n.record.pagedAt) > 0 {
 			n.totals["pagesForAPodThatARebootCured"]++

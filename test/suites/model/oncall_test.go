@@ -99,6 +99,12 @@ func TestOutageThatEndsByItselfDoesNotPage(t *testing.T) {
 		"a drain and a slow reboot": {onlyDetach, func(w *world) {
 			w.each(func(m *machine) { m.bootTime = 4 * time.Minute; w.maintain(m, (*world).reboot) }, "n1")
 		}},
+		"an announced reboot without a fence": {setup{noPower: true}, func(w *world) {
+			w.each(func(m *machine) {
+				w.shutDownGracefully(m, reportsShutdown)
+				w.later(3*time.Minute, func() { w.do(func() { w.powerOn(m) }) })
+			}, "n1")
+		}},
 		"a NAS restarts": {setup{defaultLimit: true}, func(w *world) {
 			w.each(func(m *machine) { w.addShareUser("wiki-"+m.name, m.name, "share-"+m.name) }, "n1", "n2", "n3")
 			w.await("all pods run", time.Minute, w.allRun)

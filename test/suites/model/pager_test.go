@@ -34,9 +34,14 @@ type pager struct {
 	firing, current []string
 	// breakerOpen is true if the last scrape showed a circuit breaker that is not closed.
 	breakerOpen bool
+	// awaitsHold is true if it showed a pod that waits for the hold of another node to end.
+	awaitsHold bool
 }
 
-var openBreaker = regexp.MustCompile(`\nha_sidecar_failover_breaker_open\S* 1\n`)
+var (
+	openBreaker = regexp.MustCompile(`\nha_sidecar_failover_breaker_open\S* 1\n`)
+	holdLimit   = regexp.MustCompile(`\nha_sidecar_overdue_waits\S*"HoldLimit"\S* [1-9]`)
+)
 
 // pages scrapes each installation, and reports whether a critical alert fires. An alert with max_over_time goes on for
 // that long after its cause has ended.
@@ -51,7 +56,7 @@ func (w *world) pages() bool {
 		}
 	})
 	before := p.current
-	p.firing, p.current, p.breakerOpen = nil, nil, false
+	p.firing, p.current, p.breakerOpen, p.awaitsHold = nil, nil, false, false
 	for job, r := range targets {
 		var page string
 		var runs bool
@@ -61,6 +66,7 @@ func (w *world) pages() bool {
 		firing, current := job.evaluate(criticalRules(), time.Now(), page)
 		p.firing, p.current = append(p.firing, firing...), append(p.current, current...)
 		p.breakerOpen = p.breakerOpen || openBreaker.MatchString(page)
+		p.awaitsHold = p.awaitsHold || holdLimit.MatchString(page)
 	}
 	if slices.Sort(p.current); !slices.Equal(p.current, before) {
 		w.logf("    critical alerts %v", p.current)
@@ -146,12 +152,12 @@ func (p pairedHistory) neededNoOne(g gap) bool {
 	return faults == 1 && g.moved && g.to-g.from <= seconds(rescuedWithin)
 }
 
-// pageDueAfter adds the boot time for a pod that a graceful shutdown has stopped. The power fence waits that long, and
-// needs no person for it.
+// pageDueAfter adds the boot time for a pod that a graceful shutdown has stopped. Until then it cannot be told
+// from a reboot, which needs no person.
 func (p pairedHistory) pageDueAfter(g gap) time.Duration {
 	for _, i := range p.incidents {
 		stoppedIt := g.from >= seconds(i.at) && g.from <= seconds(i.at+machineStopsAfter)
-		if p.power && i.fault == "a graceful shutdown" && stoppedIt {
+		if i.fault == "a graceful shutdown" && stoppedIt {
 			return pagesWithin + nodestate.BootTime
 		}
 	}
@@ -176,6 +182,9 @@ func (u *uptime) scrape(w *world, second int) {
 	if w.hasCauseToPage() {
 		u.pagedAt = append(u.pagedAt, second)
 	}
+	if w.pager.awaitsHold {
+		u.awaitsHoldAt = append(u.awaitsHoldAt, second)
+	}
 	if w.pager.breakerOpen {
 		u.breakerOpenAt = append(u.breakerOpenAt, second)
 	}
@@ -187,10 +196,15 @@ func (u uptime) missesPage(g gap, after time.Duration) bool {
 	return g.to > due && !slices.ContainsFunc(u.pagedAt, func(at int) bool { return at >= g.from && at <= due })
 }
 
-// allowForTrial adds the wait for the first trial to the time after which a page is due, if the circuit breaker was open.
-func (u uptime) allowForTrial(g gap, after time.Duration) time.Duration {
-	if slices.ContainsFunc(u.breakerOpenAt, func(at int) bool { return at >= g.from && at <= g.from+seconds(after) }) {
-		return after + firstTrialAfter
+// allowForLimits extends the time after which a page is due by the wait for the first trial, or for the end of a hold.
+// An obstacle behind such a wait, such as a denied eviction, cannot show before the move begins.
+func (u uptime) allowForLimits(g gap, after time.Duration) time.Duration {
+	isEarlier := func(at int) bool { return at >= g.from && at <= g.from+seconds(after) }
+	if slices.ContainsFunc(u.breakerOpenAt, isEarlier) {
+		after += firstTrialAfter
+	}
+	if slices.ContainsFunc(u.awaitsHoldAt, isEarlier) {
+		return max(after, longOutagePagesWithin)
 	}
 	return after
 }
@@ -199,7 +213,7 @@ func (p pairedHistory) checkPager(t *testing.T, u uptime) {
 	t.Helper()
 	gaps := u.gaps()
 	for _, g := range gaps {
-		after := u.allowForTrial(g, p.pageDueAfter(g))
+		after := u.allowForLimits(g, p.pageDueAfter(g))
 		late := u.missesPage(g, after) && p.needsPerson(t, g, g.from+seconds(after))
 		if late || u.missesPage(g, longOutagePagesWithin) {
 			t.Errorf("pod %s is down from second %d to %d, and the pager fires at %v", g.pod, g.from, g.to, u.pagedAt)
