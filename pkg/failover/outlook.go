@@ -34,7 +34,6 @@ func outlookOf(s situation, m *plannedMove, hasTrial bool) move.Outlook {
 	case why == move.NoPowerFence, why == move.BreakerOpen:
 		o.EndsByItself = hasTrial && m.node.needsMachineOff() && !s.budget.CheckMassFailure(m.request).Allow()
 	}
-	o.EndsByItself = o.EndsByItself || s.Evidence.IsRebooting(m.node.name)
 	return o
 }
 

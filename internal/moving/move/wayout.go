@@ -88,7 +88,7 @@ func (f Finding) RemedyFor(s Subject) string {
 	row := f.Reason.Row()
 	remedy := s.Reword(cmp.Or(f.Remedy, row.Remedy))
 	if row.Action == Reboot && s.FailedPeer != "" {
-		remedy = "first repair the control plane, where " + s.FailedPeer + "; until then node " + s.Node + " must keep running, or etcd may lose its quorum"
+		remedy = "first repair the control plane, where " + s.FailedPeer + ", and ask status again; until then node " + s.Node + " must keep running, or etcd may lose its quorum"
 	}
 	if row.Action == AddNode && s.NodeFenced {
 		remedy += "; if only node " + s.Node + " fits, end its hold as well: " + Finding{Reason: HeldUntilClean}.RemedyFor(s)

@@ -57,6 +57,8 @@ type activity struct {
 	fences []status.Wait
 	// switchesOff is true while the machine fence has its turn, after which Kubernetes deletes all the node's pods.
 	switchesOff bool
+	// reboots is true while a node that has announced a shutdown has time to boot.
+	reboots bool
 }
 
 func groupBy[T any](items []T, key func(T) string) map[string][]T {
@@ -72,12 +74,12 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 	if len(found) == 0 {
 		return nil
 	}
-	troubles := t.cfg.Failover.Troubles()
+	troubles, evidence := t.cfg.Failover.Troubles(), t.cfg.Health.Evidence()
 	moves := groupBy(slices.Concat(t.cfg.Operations(), troubles.Pending()), func(m move.Progress) string { return m.Node })
 	fences, subjectOf := groupBy(t.cfg.FenceWaits(), func(w status.Wait) string { return w.Node }), t.Subjects()
 	for name, o := range found {
 		// A volume that fails everywhere has a move without a node.
-		e := t.explain(&o, activity{slices.Concat(moves[o.node], moves[""]), fences[o.node], troubles.ByNode[o.node].Machine != 0})
+		e := t.explain(&o, activity{slices.Concat(moves[o.node], moves[""]), fences[o.node], troubles.ByNode[o.node].Machine != 0, evidence.IsRebooting(o.node)})
 		outages = append(outages, o.describe(e, subjectOf(o.node), t.cfg.Clock.Now()))
 		found[name] = o
 	}
@@ -118,6 +120,7 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 			e.lastError = cmp.Or(e.lastError, w.LastError)
 		}
 	}
+	e.EndsByItself = e.EndsByItself || a.reboots
 	return t.addCause(o, e)
 }
 
@@ -129,7 +132,7 @@ func (t *Tracker) addCause(o *outage, e explanation) explanation {
 	}
 	switch {
 	case e.step == status.Starting:
-		e.EndsByItself = o.gone && move.IsOwnedBy(o.pod, "Pod") // it follows its owner
+		e.EndsByItself = o.gone && t.followsAnotherOutage(o.pod)
 	case e.cause.Reason != "":
 		e.EndsByItself = false
 	case t.isEndedByKubernetes(o):

@@ -162,9 +162,14 @@ func (t *Tracker) onFailedVolumes() (hit []outage) {
 			continue
 		}
 		current := fails && v.SuspectUntil.IsZero()
-		for _, pod := range t.cfg.Failover.PodsUsing(v.Key.Handle) {
+		users := t.cfg.Failover.PodsUsing(v.Key.Handle)
+		namesPods := slices.ContainsFunc(users, func(pod *v1.Pod) bool { return pod.Spec.NodeName == v.Key.Node && reportsLostVolume(pod) })
+		for _, pod := range users {
 			if !current && !t.cannotMount(pod, v) {
 				continue
+			}
+			if namesPods && !reportsLostVolume(pod) && move.IsReady(pod) && pod.CreationTimestamp.After(v.Since) {
+				continue // it has a newer mount than the pod whose volume fails
 			}
 			if v.Key.Everywhere() || pod.Spec.NodeName == v.Key.Node {
 				f := failure{node: pod.Spec.NodeName, kind: status.LostPath, since: v.Since, detail: move.Join(": ", "a volume fails", cmp.Or(v.Message, v.Reason))}
@@ -184,12 +189,17 @@ func (t *Tracker) cannotMount(pod *v1.Pod, v volume.Verdict) bool {
 	if mounted || !isActive(pod) {
 		return false
 	}
-	for _, entry := range pod.Status.VolumeHealth {
-		if slices.ContainsFunc(entry.HealthConditions, func(c v1.VolumeHealthCondition) bool { return c.Status == v1.VolumeHealthInaccessible }) {
-			return true
-		}
+	if reportsLostVolume(pod) {
+		return true
 	}
 	return !v.SuspectUntil.IsZero() && t.cfg.Clock.Since(pod.CreationTimestamp.Time) > mountsWithin
+}
+
+// reportsLostVolume reports whether the pod's own status has an inaccessible volume.
+func reportsLostVolume(pod *v1.Pod) bool {
+	return slices.ContainsFunc(pod.Status.VolumeHealth, func(entry v1.PodVolumeHealth) bool {
+		return slices.ContainsFunc(entry.HealthConditions, func(c v1.VolumeHealthCondition) bool { return c.Status == v1.VolumeHealthInaccessible })
+	})
 }
 
 // remembered returns the earlier outages that outlast their failure, until a pod has recovered.

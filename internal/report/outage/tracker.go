@@ -54,6 +54,7 @@ type Health interface {
 	Verdicts() []volume.Verdict
 	LastHeartbeat(node string) (at time.Time, overdue bool)
 	NotRenewing() []string
+	Evidence() volume.NodeEvidence
 }
 
 // Failover is the controller that decides.

@@ -64,9 +64,11 @@ func TestAdviceEndsOutagesThatPage(t *testing.T) {
 	}
 }
 
-// These have a drained node beside a hiccup, a pod that waits for the trial of others, the limit on holds, and a pod
-// that fits only its held node.
-func TestOutageBehindAnotherWaitIsJudgedByItsEnd(t *testing.T) { playNights(t, 98, 164, 185, 285) }
+// These have a drained node beside a hiccup, a pod that waits for the trial of others, the limit on holds, a pod that
+// fits only its held node, a new mount beside a stale one, a reboot that is not confirmed, and a lower ordinal.
+func TestOutageBehindAnotherWaitIsJudgedByItsEnd(t *testing.T) {
+	playNights(t, 98, 164, 185, 285, 20135, 20319, 20895)
+}
 
 func playNights(t *testing.T, seeds ...uint64) map[string]int {
 	t.Helper()
@@ -345,7 +347,8 @@ func (n *night) leaveUnattended() {
 	for _, at := range n.record.pagedAt {
 		explains := func(g gap) bool {
 			// The age of an outage counts from the node's last heartbeat, and its end shows with the next one.
-			deserves := g.to == n.second || n.wasCuredByReboot(g) || at >= g.from+seconds(longOutage-renewInterval)
+			endedByItsUser := g.pod == n.changed && n.obstacle == "a pause"
+			deserves := g.to == n.second || endedByItsUser || n.wasCuredByReboot(g) || at >= g.from+seconds(longOutage-renewInterval)
 			return deserves && at >= g.from && at <= g.to+seconds(renewInterval)
 		}
 		if !slices.ContainsFunc(gaps, explains) {

@@ -87,6 +87,8 @@ func (n *night) attendTo(o status.Outage) {
 		n.totals["endedByTheRepair"]++
 	case ended:
 		n.totals["endedByTheCommand"]++
+	case o.Command == "" && strings.Contains(o.Remedy, "ask status again"):
+		n.totals["repairsInTwoSteps"]++
 	case hidden:
 		n.totals["adviceThatMetAHiddenFault"]++
 	default:
@@ -122,7 +124,8 @@ func (n *night) wantNoHarm(downBefore []string, advice string) {
 			owner := n.templateOf(name).OwnerReferences[0]
 			followsOwner := owner.Kind == "Pod" && slices.Contains(downBefore, owner.Name)
 			justChanged := name == n.changed && n.second < seconds(rescuedWithin)
-			if !slices.Contains(downBefore, name) && !followsOwner && !justChanged {
+			sharesStaleMount := n.event == "a restart of the NAS" && n.usesShare(name) // They are moved together (ADR 9).
+			if !slices.Contains(downBefore, name) && !sharesStaleMount && !followsOwner && !justChanged {
 				n.fail("the advice takes pod %s down: %s", name, advice)
 			}
 		}
