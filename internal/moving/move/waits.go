@@ -95,7 +95,7 @@ var waits = []Row{
 	{Reason: "LastNodeForPod", Effect: Delays, Pages: WithLateMove, Deadline: problemAfter(time.Minute), EventAtOnce: true, Meaning: "the move would hold the last node that another pod can use", Remedy: "uncordon or repair another node for that pod"},
 	{Reason: "NodeOverdue", Effect: Delays, Pages: WithLateMove, Deadline: problemAfter(time.Minute), EventAtOnce: true, Meaning: "the pod could be scheduled to a node that no longer renews its Lease", Remedy: "if this lasts, cordon that node"},
 	{Reason: RateLimited, Effect: Delays, Pages: AfterLimit, Deadline: endsAfter("1m", "the move begins"), EndsIfOff: true, Meaning: "too many pods were moved within a minute (--moves-per-minute)"},
-	{Reason: WorkloadBackoff, Effect: Delays, Pages: AfterLimit, Deadline: endsAfter("--workload-backoff-max at most", "the move begins"), EndsIfOff: true, EventAtOnce: true, Meaning: "the workload was moved several times in a row"},
+	{Reason: WorkloadBackoff, Effect: Delays, Pages: AfterLimit, Deadline: endsAfter("--workload-backoff-max at most", "the move begins"), EndsIfOff: true, EventAtOnce: true, Meaning: "the workload was moved several times in a row", Remedy: "check the storage system, since these moves have not helped"},
 
 	// A move that is under way.
 	{Reason: StepHolding, Effect: Delays, Pages: WithLateFence, Deadline: problemAfter(time.Minute), Meaning: "the node is being tainted, so that the successor starts elsewhere", Remedy: "check the admission webhooks on Nodes"},
