@@ -19,7 +19,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// The exported types are views of the plan and the budget. This file derives them, and completes a Snapshot or a
+// The exported types are views of the plan and the limits. This file derives them, and completes a Snapshot or a
 // Config that lacks node states or a list of fences.
 
 // Decide returns an answer for every unhealthy volume. It is pure: the same snapshot and time give the

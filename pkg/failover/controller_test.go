@@ -544,7 +544,7 @@ func TestHoldIsClearedForAPodThatBecomesUnschedulable(t *testing.T) {
 			t.Fatal("cleared without need")
 		}
 		r.client.Add(newWorld("pod web unschedulable selector=kubernetes.io/hostname=n2").pods["default/web"])
-		r.wantSent("", yieldPollInterval+time.Second)
+		r.wantSent("", earlyReleaseInterval+time.Second)
 		if !r.c.Cleared("h-lost", "n2") {
 			t.Error("not cleared")
 		}

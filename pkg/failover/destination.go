@@ -47,7 +47,7 @@ func keepPodsWithoutCure(s situation, cl *closure, before []placement.Move) (pla
 	for _, g := range waiting {
 		why, heldNode := g.explainNowhere(s, cl.node, slices.Concat(before, planned))
 		lacksCapacity := Code(why.Reason) == CodeNowhereToGo && g.leavesForNewNode(s.clusterView, cl.node)
-		if lacksCapacity && s.budget.IsClosedFor(cl.asRequest()) {
+		if lacksCapacity && s.limiter.IsClosedFor(cl.asRequest()) {
 			for _, p := range g {
 				p.needsNewNode = true
 			}
@@ -128,7 +128,7 @@ func checkOverdueNodes(s situation, m *plannedMove) move.Findings {
 	overdue := slices.DeleteFunc(slices.Clone(s.Overdue), func(name string) bool {
 		return name == m.node.name || isAboutToBeHeld(s, name)
 	})
-	if len(overdue) == 0 || s.budget.IsGranted(m.request) {
+	if len(overdue) == 0 || s.limiter.IsGranted(m.request) {
 		return nil
 	}
 	var until time.Time

@@ -28,7 +28,7 @@ func maySwitchOff(state nodestate.State) bool {
 }
 
 // needsMachineOff reports whether the node's pods can leave only once its machine has been switched off.
-func (n *nodePlan) needsMachineOff() bool { return slices.ContainsFunc(n.fences, endsBoot) }
+func (n *nodePlan) needsMachineOff() bool { return slices.ContainsFunc(n.fences, isMachineFence) }
 
 // anyFenceHits reports whether a pod loses a volume to the node's fence, whichever volume it is set for.
 func (n *nodePlan) anyFenceHits(p *podView) bool {
@@ -89,7 +89,7 @@ func (n *nodePlan) wayOf(p *podView) status.Way {
 func (p *planner) orderMachineOff(m *plannedMove) {
 	p.passes(m, ask((*budget.Budget).CheckMassFailure), ask((*budget.Budget).CheckHoldOff))
 	if needless := checkMachineIsNext(p.situation, m); needless != nil {
-		if m.isAllowed() && p.budget.CheckBackoff(m.request).Allow() {
+		if m.isAllowed() && p.limiter.CheckBackoff(m.request).Allow() {
 			p.chargeForSidecars(m)
 		}
 		m.note(needless)
@@ -154,12 +154,12 @@ func (n *nodePlan) explainStorageRefusal() string {
 // have its free moves by the machine fence.
 func (p *planner) chargeForSidecars(m *plannedMove) {
 	if len(m.pods) > 0 && hasOnlySidecars(p.clusterView, m.closure) {
-		p.budget.Charge(m.request)
+		p.limiter.Charge(m.request)
 	}
 }
 
-// checkMachineIsNext spares the machine if switching it off frees no pod, or while gentler fences have their turn
-// for all volumes of the closure.
+// checkMachineIsNext keeps the machine on if switching it off frees no pod. It also waits while the sidecars of their
+// drivers still have time to fence all volumes of the move.
 func checkMachineIsNext(s situation, m *plannedMove) move.Findings {
 	if len(m.pods) == 0 && !isAwaited(s.clusterView, m.closure) {
 		return because(CodeNoUser, "no pod on node "+m.node.name+" uses the volume and none waits for it on another node, so the machine is not switched off")
@@ -172,10 +172,10 @@ func checkMachineIsNext(s situation, m *plannedMove) move.Findings {
 		failedAt = move.Earlier(failedAt, f.confirmedAt)
 	}
 	var until time.Time
-	offers := slices.DeleteFunc(slices.Clone(s.Fences), isOwnStorage) // those have had their turn
+	offers := slices.DeleteFunc(slices.Clone(s.Fences), isOwnStorage) // planMove has tried those
 	for _, vol := range m.volumes {
 		next, ends := move.NextFence(offers, s.drivers.DriverOf(vol.key.Handle), failedAt, s.now)
-		if endsBoot(next) {
+		if isMachineFence(next) {
 			return nil
 		}
 		until = move.Earlier(until, ends)

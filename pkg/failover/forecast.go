@@ -46,7 +46,7 @@ func (a *assumption) loses(key volume.Key) bool {
 // failureAfter returns the assumed failure of a volume. If the volume fails already, its waits do not begin again.
 func (a *assumption) failureAfter(actual failure, now time.Time) failure {
 	f := failure{key: actual.key, reported: true, confirmed: true, since: now, confirmedAt: now}
-	f.ofNode = a.state.Failed() || a.state.GivenUp() // a node that is not heard from reports no lost path
+	f.ofNode = a.state.Failed() || a.state.GivenUp() // a node that does not respond reports no lost path
 	if actual.isCurrent() {
 		f.since, f.confirmedAt = actual.since, actual.confirmedAt
 	}
@@ -55,13 +55,13 @@ func (a *assumption) failureAfter(actual failure, now time.Time) failure {
 
 // forecaster continues the real plan with one assumed failure at a time, so the work on the whole cluster is done once.
 type forecaster struct {
-	actual     *planner
-	budgetWith func(failing string, stateOf func(string) nodestate.State) *budget.Budget
+	actual      *planner
+	limiterWith func(failing string, stateOf func(string) nodestate.State) *budget.Budget
 }
 
 func forecast(ctx context.Context, s Snapshot, now time.Time, nodes []string) (pods []status.Pod, err error) {
 	_, actual := makePlan(s, now)
-	f := forecaster{actual: actual, budgetWith: actual.budget.Forecaster()}
+	f := forecaster{actual: actual, limiterWith: actual.limiter.Forecaster()}
 	for _, node := range nodes {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -123,8 +123,8 @@ func (f forecaster) predict(node string, state nodestate.State, pods []*podView)
 		placeTogether(p.clusterView, n, outcomes)
 	}
 	for pod, o := range outcomes {
-		if o.why.Reason == move.BreakerOpen && f.actual.budget.IsClosed() { // it would describe an outage that is not there
-			o.why = move.Finding{Reason: move.BreakerOpen, Detail: "one more failing node would open the circuit breaker: " + f.actual.budget.Domain().DescribeFull(p.Policy.MaxFailingNodes)}
+		if o.why.Reason == move.BreakerOpen && f.actual.limiter.IsClosed() { // it would describe an outage that is not there
+			o.why = move.Finding{Reason: move.BreakerOpen, Detail: "one more failing node would open the circuit breaker: " + f.actual.limiter.Domain().DescribeFull(p.Policy.MaxFailingNodes)}
 			outcomes[pod] = o
 		}
 	}
@@ -135,7 +135,7 @@ func (f forecaster) predict(node string, state nodestate.State, pods []*podView)
 func (f forecaster) plannerAssuming(node string, state nodestate.State, pods []*podView) *planner {
 	c := new(*f.actual.clusterView)
 	c.assumed = &assumption{node: node, state: state, volumes: sets.New[volume.Handle]()}
-	// A sidecar forecasts its own fence. The outcome here is what follows its turn.
+	// A sidecar forecasts its own fence. The outcome here is what happens if that fence times out.
 	c.Fences = slices.DeleteFunc(slices.Clone(c.Fences), isOfSidecar)
 	for _, pod := range pods {
 		for _, u := range c.resolve(pod.pod).ownUses() {
@@ -144,7 +144,7 @@ func (f forecaster) plannerAssuming(node string, state nodestate.State, pods []*
 			}
 		}
 	}
-	p := newPlanner(situation{clusterView: c, budget: f.budgetWith(node, c.stateOf), yielding: f.actual.yielding})
+	p := newPlanner(situation{clusterView: c, limiter: f.limiterWith(node, c.stateOf), releasable: f.actual.releasable})
 	p.departures = slices.Clip(f.actual.departures)
 	return p
 }

@@ -15,15 +15,19 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// yieldPollInterval is how often pods without a node are checked while a hold could yield to them.
-const yieldPollInterval = 5 * time.Second
+// A hold is the taint that keeps new pods off a node after a failover. Holds reduce the capacity of the cluster, so
+// this file delays a move whose hold would leave too few nodes, and releases a hold early for a pod that has no other
+// node.
+
+// earlyReleaseInterval is how often unscheduled pods are checked while a hold could be released early for them.
+const earlyReleaseInterval = 5 * time.Second
 
 // checkHeldDestinations requires a destination that is neither held nor about to be.
 func checkHeldDestinations(s situation, m *plannedMove) move.Findings {
 	if remountHelps(s.clusterView, m.closure) {
 		return nil // the hold is over as soon as the volumes are unmounted
 	}
-	return requireDestinations(s.clusterView, m, s.budget.Held())
+	return requireDestinations(s.clusterView, m, s.limiter.Held())
 }
 
 func requireDestinations(c *clusterView, m *plannedMove, held sets.Set[string]) move.Findings {
@@ -39,7 +43,7 @@ func requireDestinations(c *clusterView, m *plannedMove, held sets.Set[string]) 
 // takesNodeAway reports whether a move off the node leaves the cluster one node fewer.
 func takesNodeAway(b *budget.Budget, n *nodePlan) bool {
 	if n.state.Deleted() || n.isOff() {
-		return false // a machine that is off comes back clean
+		return false // a machine that is off has no old mounts when it comes back
 	}
 	return !b.Held().Has(n.name)
 }
@@ -47,24 +51,24 @@ func takesNodeAway(b *budget.Budget, n *nodePlan) bool {
 // checkHeldNodes keeps the number of held nodes within the circuit breaker's limit. The pods of a failed node are
 // down, and their node is lost with or without a hold, so they do not wait.
 func checkHeldNodes(s situation, m *plannedMove) move.Findings {
-	if !takesNodeAway(s.budget, m.node) || !m.node.state.Responds() {
+	if !takesNodeAway(s.limiter, m.node) || !m.node.state.Responds() {
 		return nil
 	}
-	return s.budget.CheckHeldNodes(m.request)
+	return s.limiter.CheckHeldNodes(m.request)
 }
 
 // checkLastNode leaves a node for every pending pod with a volume of the driver, and for every pod that another
 // move is taking off its node.
 func checkLastNode(s situation, m *plannedMove) move.Findings {
 	c, name := s.clusterView, m.node.name
-	if !takesNodeAway(s.budget, m.node) || remountHelps(c, m.closure) {
+	if !takesNodeAway(s.limiter, m.node) || remountHelps(c, m.closure) {
 		return nil
 	}
 	waiting := slices.DeleteFunc(slices.Clone(s.pending), func(p *podView) bool { return len(p.ownUses()) == 0 })
-	for _, grant := range s.budget.Leaving() {
+	for _, grant := range s.limiter.Leaving() {
 		waiting = append(waiting, s.resolve(grant.Pod))
 	}
-	held := s.budget.Held().Clone().Insert(name)
+	held := s.limiter.Held().Clone().Insert(name)
 	for _, p := range waiting {
 		if g := (podGroup{p}); g.misfit(c, g.filters(c, nil), name) == "" && g.findDestination(c, held, nil) == "" {
 			return because(CodeLastNode, fmt.Sprintf("pod %s waits for a node, and %s is the only one left that could take it", move.PodName(p.pod), name))
@@ -73,8 +77,8 @@ func checkLastNode(s situation, m *plannedMove) move.Findings {
 	return nil
 }
 
-// findYieldingHolds lists the nodes whose holds may end early, for a pod that has no other node.
-func findYieldingHolds(c *clusterView, b *budget.Budget) (yielding []string) {
+// findReleasableHolds lists the nodes whose holds may end early, for a pod that has no other node.
+func findReleasableHolds(c *clusterView, b *budget.Budget) (releasable []string) {
 	beingLeft := sets.New[string]()
 	for _, grant := range b.Leaving() {
 		beingLeft.Insert(grant.Node)
@@ -85,10 +89,10 @@ func findYieldingHolds(c *clusterView, b *budget.Budget) (yielding []string) {
 		case !c.stateOf(name).Ready(), beingLeft.Has(name):
 		case failsForPendingPod(c, name):
 		default:
-			yielding = append(yielding, name)
+			releasable = append(releasable, name)
 		}
 	}
-	return yielding
+	return releasable
 }
 
 // failsForPendingPod reports whether a pending pod would find its volume still failing on the node.
@@ -98,7 +102,9 @@ func failsForPendingPod(c *clusterView, node string) bool {
 	})
 }
 
-// findCleared returns the suspect volumes that were cleared before, or that a trial has just moved.
+// findCleared returns the volumes for which their node need not be held any longer. A volume stays suspect on a node
+// for some minutes after it has failed there. It is cleared sooner if an earlier plan has cleared it, or if a trial of
+// the circuit breaker has just moved it with success.
 func findCleared(c *clusterView, succeeded []budget.Trial) (cleared []volume.Key) {
 	for _, v := range c.Verdicts {
 		if c.Memory.clears(v) {
@@ -115,22 +121,23 @@ func findCleared(c *clusterView, succeeded []budget.Trial) (cleared []volume.Key
 	return cleared
 }
 
-// yieldToPendingPods returns the volumes to clear, so that no hold takes the last node of a pod that the scheduler
-// cannot place.
-func yieldToPendingPods(s situation) (cleared []volume.Key) {
-	if len(s.yielding) == 0 {
+// releaseForPendingPods returns the volumes to clear for the unschedulable pods that fit only a held node. Clearing all
+// volumes of a hold releases it.
+func releaseForPendingPods(s situation) (cleared []volume.Key) {
+	if len(s.releasable) == 0 {
 		return nil
 	}
 	for _, p := range s.pending {
 		if g := (podGroup{p}); kube.Unschedulable(p.pod) && g.findDestination(s.clusterView, nil, nil) == "" {
-			cleared = append(cleared, heldVolumes(s.clusterView, g.findYieldingNode(s))...)
+			cleared = append(cleared, heldVolumes(s.clusterView, g.findReleasableNode(s))...)
 		}
 	}
 	return cleared
 }
 
-// yieldToStayingPods does the same for the pods that use a volume of the closure.
-func yieldToStayingPods(c *clusterView, cl *closure) (cleared []volume.Key) {
+// releaseForStayingPods returns the volumes to clear for the pods that stay on their failing node because their only
+// destination is held.
+func releaseForStayingPods(c *clusterView, cl *closure) (cleared []volume.Key) {
 	for _, vol := range cl.volumes {
 		for _, p := range slices.Concat(vol.users, vol.others) {
 			cleared = append(cleared, heldVolumes(c, p.heldNode)...)

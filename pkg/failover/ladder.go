@@ -10,11 +10,15 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// A node that has both kinds of fence is planned twice: with the storage fences alone, and as a fallback with the
-// machine fence alone. So each kind keeps its own rules, and adding one loses no rescue of the other. planMove
-// alone joins the two, for the plan and for a forecast.
+// This file has the escalation from one fence to the next. A fence stops a failed node from writing. A storage fence
+// has the storage cut the node off. The machine fence (the power fence) switches the machine off, so it comes last.
+//
+// A node that has both kinds is planned twice: once with only the storage fences, and once, as the fallback, with only
+// the machine fence. So each kind keeps its own rules, and adding one kind never keeps a pod down that the other would
+// have moved. planMove alone combines the two plans. Nothing here acts on the cluster.
 
-// planNode returns the first plan of a node, with its fallback.
+// planNode returns the plan of a node. If both kinds of fence apply, it is the plan with the storage fences, and its
+// fallback has the machine fence.
 func planNode(c *clusterView, name string) *nodePlan {
 	storage, machine := storageFences(c.Fences), machineFences(c, name)
 	if len(storage) == 0 || len(machine) == 0 {
@@ -25,9 +29,13 @@ func planNode(c *clusterView, name string) *nodePlan {
 	return n
 }
 
-func endsBoot(offer volume.FenceOffer) bool     { return offer.Scope == volume.ScopeMachine }
-func isOfSidecar(offer volume.FenceOffer) bool  { return offer.Sidecar != "" }
-func isOwnStorage(offer volume.FenceOffer) bool { return !isOfSidecar(offer) && !endsBoot(offer) }
+func isMachineFence(offer volume.FenceOffer) bool { return offer.Scope == volume.ScopeMachine }
+
+// isOfSidecar reports whether another process, the ha-sidecar beside a driver, sets the fence.
+func isOfSidecar(offer volume.FenceOffer) bool { return offer.Sidecar != "" }
+
+// isOwnStorage reports whether the fence is a storage fence that this process sets.
+func isOwnStorage(offer volume.FenceOffer) bool { return !isOfSidecar(offer) && !isMachineFence(offer) }
 
 func storageFences(offers []volume.FenceOffer) []volume.FenceOffer {
 	return slices.DeleteFunc(slices.Clone(offers), func(offer volume.FenceOffer) bool { return !isOwnStorage(offer) })
@@ -35,13 +43,14 @@ func storageFences(offers []volume.FenceOffer) []volume.FenceOffer {
 
 // machineFences returns the machine fence if there is one, and the node's machine may have to be switched off.
 func machineFences(c *clusterView, node string) []volume.FenceOffer {
-	if i := slices.IndexFunc(c.Fences, endsBoot); i >= 0 && maySwitchOff(c.stateOf(node)) {
+	if i := slices.IndexFunc(c.Fences, isMachineFence); i >= 0 && maySwitchOff(c.stateOf(node)) {
 		return c.Fences[i : i+1]
 	}
 	return nil
 }
 
-// last returns the fallback, or else the plan itself. Only that one can order a machine off.
+// last returns the last stage of the escalation: the fallback if there is one, or else n itself. Only that plan can
+// order a machine off.
 func (n *nodePlan) last() *nodePlan {
 	if n.fallback != nil {
 		return n.fallback
@@ -71,8 +80,15 @@ func (n *nodePlan) scopeOf(pvs []*v1.PersistentVolume) (widest volume.FenceScope
 	return widest
 }
 
-// planMove returns the move that takes a failing volume off its node. The machine's turn comes when the storage
-// fence cannot be used, leaves a pod behind, or has not answered within its patience. It cancels nothing.
+// planMove returns the move that takes a failing volume and its pods off their node.
+//
+// The machine fence replaces the storage fence if that cannot be used, or if the volume belongs to a driver with its
+// own ha-sidecar. It is planned in addition, as the move's next stage, in these cases:
+//   - The storage fence has not answered within its timeout.
+//   - The machine's power will only be read, because the node is cordoned, is rebooting or reads as off already.
+//   - The storage fence cannot move all pods of the volume.
+//
+// Escalating never cancels the storage fence.
 func (p *planner) planMove(n *nodePlan, cause failure) *plannedMove {
 	switch {
 	case n.fallback == nil:
@@ -91,8 +107,8 @@ func (p *planner) planMove(n *nodePlan, cause failure) *plannedMove {
 		}
 		return m
 	}
-	m.turnEnds = turnEnds(p.situation, m)
-	overdue := !m.turnEnds.IsZero() && !p.now.Before(m.turnEnds)
+	m.escalatesAt = escalatesAt(p.situation, m)
+	overdue := !m.escalatesAt.IsZero() && !p.now.Before(m.escalatesAt)
 	onlyReads := n.isCordoned() || p.Evidence.IsRebooting(n.name) || n.state.ReadsOff
 	if overdue || onlyReads || m.leavesPodsBehind() {
 		m.next = p.planMoveWith(n.fallback, cause)
@@ -100,8 +116,8 @@ func (p *planner) planMove(n *nodePlan, cause failure) *plannedMove {
 	return m
 }
 
-// fenceInTurn names the fence that the node's pods wait for, or returns "".
-func (n *nodePlan) fenceInTurn() string {
+// activeFence names the fence that the node's pods wait for, or returns "".
+func (n *nodePlan) activeFence() string {
 	if last := n.last(); last.order != 0 {
 		return last.fences[0].Name
 	}
@@ -113,12 +129,14 @@ func (n *nodePlan) fenceInTurn() string {
 	return ""
 }
 
-// takesOverFrom reports whether a move of the machine fence decides about the pods that the storage fence refuses.
+// takesOverFrom reports whether m, a move of the machine fence, replaces a move that the storage fence has refused. It
+// does if it can go ahead, now or after a delay, or if there is no storage fence.
 func (m *plannedMove) takesOverFrom(refusals move.Findings) bool {
 	return m.ordersFence || m.isOnlyDelayed() || slices.ContainsFunc(refusals, lacksFence)
 }
 
-// deciding returns the move that decides about a pod which uses the failing volume of m.
+// deciding returns the move that decides whether pod leaves: m, or its next stage if the storage fence leaves the pod
+// behind.
 func (m *plannedMove) deciding(pod *v1.Pod) *plannedMove {
 	p := m.node.viewOf(pod)
 	if p.stays() && m.next != nil && m.next.takesOverFrom(move.Findings{{Reason: p.objection.Reason, Detail: p.objection.Detail}}) {
@@ -127,7 +145,8 @@ func (m *plannedMove) deciding(pod *v1.Pod) *plannedMove {
 	return m
 }
 
-// lacksFence reports whether no storage fence was meant for a move, so that the machine fence explains more.
+// lacksFence reports whether a finding means that the volume has no storage fence at all, as opposed to one that
+// refuses. The user then learns more from the findings of the machine fence.
 func lacksFence(why move.Finding) bool {
 	noFence := why.Reason == move.NoFence || why.Reason == move.AttachNotRequired
 	return noFence && !why.ByFence
@@ -148,11 +167,11 @@ func (m *plannedMove) leavesPodsBehind() bool {
 	return slices.ContainsFunc(m.volumes, func(vol *member) bool { return len(vol.others) > 0 })
 }
 
-// turnEnds is when the patience of a move's storage fences runs out. It is zero if they have not begun, or have
-// all answered.
-func turnEnds(s situation, m *plannedMove) (ends time.Time) {
+// escalatesAt returns when the first of a move's storage fences times out (FenceOffer.Patience). It is zero if they
+// have not begun, or have all answered.
+func escalatesAt(s situation, m *plannedMove) (ends time.Time) {
 	for _, vol := range m.volumes {
-		fence, began := m.node.fenceOf(vol.pv), s.budget.GrantedAt(m.request)
+		fence, began := m.node.fenceOf(vol.pv), s.limiter.GrantedAt(m.request)
 		if vol.attachment == nil || fence.Patience == 0 {
 			continue
 		}

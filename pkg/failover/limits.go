@@ -15,7 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// observe describes the cluster to the budget.
+// observe describes the cluster as the limits need it.
 func observe(c *clusterView) budget.Observation {
 	nodes, down := countDown(c)
 	seen := budget.Observation{

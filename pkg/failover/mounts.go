@@ -162,7 +162,7 @@ func (p *planner) nextMountHold(namespace, node string) (MountHold, move.Finding
 
 // checkFreeDestination requires a destination that is not about to be held for any reason.
 func (p *planner) checkFreeDestination(s situation, m *plannedMove) move.Findings {
-	return requireDestinations(s.clusterView, m, s.budget.Held().Union(p.nodesHeldForMounts()))
+	return requireDestinations(s.clusterView, m, s.limiter.Held().Union(p.nodesHeldForMounts()))
 }
 
 func (p *planner) nodesHeldForMounts() sets.Set[string] {

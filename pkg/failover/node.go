@@ -22,7 +22,7 @@ type nodePlan struct {
 	// object is nil if the Node was deleted.
 	object *v1.Node
 	state  nodestate.State
-	// subject is what its remedies depend on.
+	// subject has the facts about the node that choose the wording of a remedy.
 	subject move.Subject
 	// fences are either storage fences, or the machine fence. fallback has the latter if there are both.
 	fences   []volume.FenceOffer
@@ -81,7 +81,7 @@ func newNodePlan(c *clusterView, name string, fences []volume.FenceOffer) *nodeP
 func (n *nodePlan) isOff() bool      { return n.state.Phase() == nodestate.Off }
 func (n *nodePlan) isCordoned() bool { return n.object != nil && n.object.Spec.Unschedulable }
 
-// viewOf takes one of the node's pods.
+// viewOf returns the plan's view of pod, which must run on this node.
 func (n *nodePlan) viewOf(pod *v1.Pod) *podView {
 	i, _ := slices.BinarySearchFunc(n.pods, &podView{pod: pod}, comparePods)
 	return n.pods[i]
@@ -103,7 +103,7 @@ func (n *nodePlan) moveOf(cl *closure) (m *plannedMove, isNew bool) {
 	return m, true
 }
 
-// plannedMove is the decision about one closure.
+// plannedMove is the decision about one closure: a set of pods and volumes that must leave the node together.
 type plannedMove struct {
 	*closure
 	// cause is the first of its failures.
@@ -116,9 +116,9 @@ type plannedMove struct {
 	repeats bool
 	// ordersFence is true if only the fence of its machine is still missing.
 	ordersFence bool
-	// turnEnds is when the machine fence follows its storage fences, or zero.
-	turnEnds time.Time
-	// next is the machine fence's move, once its turn has come beside this one.
+	// escalatesAt is when the machine fence follows its storage fences, or zero.
+	escalatesAt time.Time
+	// next is the machine fence's move, once the escalation has reached it. It runs beside this one.
 	next *plannedMove
 }
 
@@ -142,7 +142,7 @@ type podView struct {
 	placed bool
 	// needsNewNode is true if it leaves without a destination.
 	needsNewNode bool
-	// heldNode is the only node that could run it, if that has a hold which can yield.
+	// heldNode is the only node that could run the pod, if that node has a hold which may be released early.
 	heldNode string
 }
 

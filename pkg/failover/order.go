@@ -27,7 +27,7 @@ func (p *planner) inOrder(keys []volume.Key) []volume.Key {
 	failedAt := func(key volume.Key) time.Time { return move.Earlier(confirmed[key], oldest[replicas[key].Set]) }
 	slices.SortFunc(keys, func(a, b volume.Key) int {
 		return cmp.Or(
-			cmp.Compare(p.budget.FailedTrials(a), p.budget.FailedTrials(b)),
+			cmp.Compare(p.limiter.FailedTrials(a), p.limiter.FailedTrials(b)),
 			failedAt(a).Compare(failedAt(b)),
 			cmp.Compare(replicas[a].Ordinal, replicas[b].Ordinal),
 			cmp.Compare(a.Node, b.Node),

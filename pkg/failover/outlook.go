@@ -9,7 +9,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// addOutlooks looks past the first obstacle of each move that has not begun. Only status reads the results.
+// addOutlooks finds what lies behind the first obstacle of each move that has not begun. Only status reads the results.
 func addOutlooks(s situation, volumes []volumePlan) {
 	hasTrial := slices.ContainsFunc(volumes, volumePlan.mayEndMassFailure)
 	for i, vol := range volumes {
@@ -32,7 +32,7 @@ func outlookOf(s situation, m *plannedMove, hasTrial bool) move.Outlook {
 	case why == move.NoPowerFence && m.node.fences[0].Obstacles[m.node.name] == budget.AwaitsReturns:
 		o.EndsByItself = true
 	case why == move.NoPowerFence, why == move.BreakerOpen:
-		o.EndsByItself = hasTrial && m.node.needsMachineOff() && !s.budget.CheckMassFailure(m.request).Allow()
+		o.EndsByItself = hasTrial && m.node.needsMachineOff() && !s.limiter.CheckMassFailure(m.request).Allow()
 	}
 	return o
 }
@@ -43,7 +43,7 @@ func fitsOnlyFailedNode(s situation, m *plannedMove) bool {
 		return false
 	}
 	g := podGroup(slices.DeleteFunc(slices.Clone(m.pods), (*podView).isOwned))
-	return len(g) > 0 && g.findDestination(s.clusterView, nil, nil) == "" && g.findYieldingNode(s) == ""
+	return len(g) > 0 && g.findDestination(s.clusterView, nil, nil) == "" && g.findReleasableNode(s) == ""
 }
 
 // isLiftedByUser reports whether a finding is about a pause or a cordon.
@@ -71,10 +71,10 @@ func obstacleAfterPause(s situation, m *plannedMove) move.Finding {
 // hasExpiringHold reports whether a node is held only for failures that have ended, so that a timer will release it.
 func hasExpiringHold(s situation) bool {
 	stillFails := func(key volume.Key) bool { return s.failureOf(key).isCurrent() }
-	return slices.ContainsFunc(s.yielding, func(node string) bool { return !slices.ContainsFunc(heldVolumes(s.clusterView, node), stillFails) })
+	return slices.ContainsFunc(s.releasable, func(node string) bool { return !slices.ContainsFunc(heldVolumes(s.clusterView, node), stillFails) })
 }
 
-// mayEndMassFailure reports whether a volume is about to move behind a storage fence, at least as a trial. The power
+// mayEndMassFailure reports whether a volume is about to move with a storage fence, at least as a trial. The power
 // fence makes no trial, so its pods wait for such moves.
 func (vol volumePlan) mayEndMassFailure() bool {
 	return vol.move != nil && !vol.move.node.needsMachineOff() && vol.findings.Effect() != move.Refuses

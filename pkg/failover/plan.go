@@ -14,6 +14,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
+// This file turns a snapshot of the cluster into a plan, and acts on nothing. For each unhealthy volume on a node it
+// does this:
+//  1. It checks that pkg/health has confirmed the failure. That report is called a verdict.
+//  2. It finds the closure: the pods and volumes that must leave the node together with this volume.
+//  3. It runs the checks in steps.go. Each returns findings, which permit, delay or refuse the move.
+//  4. It grants the move within the limits, or orders the machine to be switched off first.
+
 // resyncPeriod is the longest time for which a plan stands while a volume fails, in case a change was missed.
 const resyncPeriod = 30 * time.Second
 
@@ -70,10 +77,10 @@ func newPlanner(s situation) *planner {
 func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	c := newClusterView(s, now)
 	b, succeeded := budget.Observe(s.Policy.limits(), s.Memory.ledger(c.driverNames()), observe(c))
-	p := newPlanner(situation{clusterView: c, budget: b, yielding: findYieldingHolds(c, b)})
+	p := newPlanner(situation{clusterView: c, limiter: b, releasable: findReleasableHolds(c, b)})
 	maps.Copy(p.mountHolds, s.Memory.MountHolds)
 	maps.Copy(p.mountTries, s.Memory.MountTries)
-	p.cleared.Insert(findCleared(c, succeeded)...).Insert(yieldToPendingPods(p.situation)...)
+	p.cleared.Insert(findCleared(c, succeeded)...).Insert(releaseForPendingPods(p.situation)...)
 
 	result := plan{nodes: p.nodes, domain: b.Domain(), massFailure: b.IsMassFailure(), uncounted: c.uncounted}
 	for _, key := range p.inOrder(slices.Collect(maps.Keys(c.verdicts))) {
@@ -112,8 +119,8 @@ func (p *planner) planVolume(v volume.Verdict) (vol volumePlan, unhealthy bool) 
 	if vol.findings.Allow() {
 		vol.move = p.planMove(n, p.failureOf(v.Key))
 		vol.findings = append(vol.findings, vol.move.findings...)
-		if vol.move.turnEnds.After(p.now) {
-			vol.due = move.Earlier(vol.due, vol.move.turnEnds)
+		if vol.move.escalatesAt.After(p.now) {
+			vol.due = move.Earlier(vol.due, vol.move.escalatesAt)
 		}
 	}
 	vol.due = move.Earlier(vol.due, vol.findings.Until())
@@ -146,9 +153,9 @@ func (p *planner) decide(m *plannedMove) {
 		p.decideMountFailure(m)
 		return
 	}
-	p.budget.Renew(m.request)
+	p.limiter.Renew(m.request)
 	if p.passes(m, waitSteps...) {
-		p.cleared.Insert(yieldToStayingPods(p.clusterView, m.closure)...)
+		p.cleared.Insert(releaseForStayingPods(p.clusterView, m.closure)...)
 	}
 	maps.Copy(p.idle, findIdleAttachments(p.situation, m.closure))
 	if !p.passes(m, safetySteps...) {
@@ -161,17 +168,17 @@ func (p *planner) decide(m *plannedMove) {
 	}
 }
 
-// admit lets a move begin if the limits allow it. It is charged only once.
+// admit lets a move begin if the limits allow it. A move counts against the limits once, however many plans repeat it.
 func (p *planner) admit(m *plannedMove) {
 	if !p.passes(m, limitSteps...) {
 		return
 	}
-	if p.budget.IsGranted(m.request) {
+	if p.limiter.IsGranted(m.request) {
 		m.note(because(CodeAlreadyGranted, ""))
 	} else {
-		p.budget.Charge(m.request)
+		p.limiter.Charge(m.request)
 	}
-	p.budget.Begin(m.request)
+	p.limiter.Begin(m.request)
 }
 
 // passes runs steps, and reports whether the move is still allowed.
@@ -188,11 +195,11 @@ func (p *planner) passes(m *plannedMove, steps ...step) bool {
 
 // nextPoll is when something may have changed that no event shows, or zero.
 func (p *planner) nextPoll() time.Time {
-	due := move.Earlier(p.budget.Deadline(), nextExclusion(p.clusterView, p.budget.Domain().Failing))
-	if len(p.yielding) > 0 {
-		due = move.Earlier(due, p.now.Add(yieldPollInterval))
+	due := move.Earlier(p.limiter.Deadline(), nextExclusion(p.clusterView, p.limiter.Domain().Failing))
+	if len(p.releasable) > 0 {
+		due = move.Earlier(due, p.now.Add(earlyReleaseInterval))
 	}
-	if slices.ContainsFunc(p.Fences, endsBoot) && slices.ContainsFunc(p.Failed, func(node string) bool { return isFencedAndEmpty(p.clusterView, node) }) {
+	if slices.ContainsFunc(p.Fences, isMachineFence) && slices.ContainsFunc(p.Failed, func(node string) bool { return isFencedAndEmpty(p.clusterView, node) }) {
 		due = move.Earlier(due, p.now.Add(resyncPeriod)) // a veto or an obstacle of its reboot may have changed
 	}
 	if len(p.Sidecars) > 0 && len(p.Verdicts) > 0 {

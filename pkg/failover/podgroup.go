@@ -87,15 +87,15 @@ func (g podGroup) misfitOnceReleased(c *clusterView, filters *placement.Group, n
 	return filters.Misfit(name)
 }
 
-// findYieldingNode returns a node whose hold can yield, and that could then run the group, or "".
-func (g podGroup) findYieldingNode(s situation) string {
+// findReleasableNode returns a node whose hold may be released early, and that could then run the group, or "".
+func (g podGroup) findReleasableNode(s situation) string {
 	var tolerant podGroup
 	for _, p := range g {
 		pod := *p.pod
 		pod.Spec.Tolerations = append(slices.Clone(pod.Spec.Tolerations), v1.Toleration{Key: hold.Taint(s.drivers.Name()).Key, Operator: v1.TolerationOpExists})
 		tolerant = append(tolerant, &podView{pod: &pod, uses: p.uses})
 	}
-	for _, name := range s.yielding {
+	for _, name := range s.releasable {
 		if g.misfitOnceReleased(s.clusterView, tolerant.filters(s.clusterView, nil), name) == "" {
 			return name
 		}
@@ -103,7 +103,7 @@ func (g podGroup) findYieldingNode(s situation) string {
 	return ""
 }
 
-// explainNowhere returns why no other node can run the group, and the node that could if its hold yielded.
+// explainNowhere returns why no other node can run the group, and the node that could if its hold were released.
 func (g podGroup) explainNowhere(s situation, n *nodePlan, moves []placement.Move) (why move.Objection, heldNode string) {
 	var names []string
 	for _, p := range g {
@@ -113,7 +113,7 @@ func (g podGroup) explainNowhere(s situation, n *nodePlan, moves []placement.Mov
 		}
 	}
 	pods := strings.Join(names, " with ")
-	if heldNode = g.findYieldingNode(s); heldNode != "" {
+	if heldNode = g.findReleasableNode(s); heldNode != "" {
 		return objection(CodeNodesHeld, fmt.Sprintf("only node %s can take pod %s, and it is held after a failover", heldNode, pods)), heldNode
 	}
 	return objection(CodeNowhereToGo, fmt.Sprintf("no other node can take pod %s: %s", pods, g.listMisfits(s.clusterView, moves))), ""

@@ -9,8 +9,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
-// planReboots offers the machine fence the nodes that still fail after their pods have left behind a storage fence.
-// Only a new boot ends their holds.
+// planReboots asks the machine fence to reboot the nodes that still fail after the storage has cut them off and their
+// pods have moved. Only a new boot ends their holds.
 func (p *planner) planReboots() {
 	for _, name := range slices.Sorted(maps.Keys(p.holds)) {
 		if !isFencedAndEmpty(p.clusterView, name) {
@@ -22,7 +22,7 @@ func (p *planner) planReboots() {
 	}
 }
 
-// isFencedAndEmpty reports whether the pods of a node that does not respond have left it behind a storage fence.
+// isFencedAndEmpty reports whether the storage has cut off a node that does not respond, and its pods have moved.
 func isFencedAndEmpty(c *clusterView, node string) bool {
 	fenced := len(c.holds[node].Fenced()) > 0
 	return fenced && !c.stateOf(node).Responds() && !hasCoveredPods(c, node)
@@ -32,11 +32,11 @@ func isFencedAndEmpty(c *clusterView, node string) bool {
 func mayReboot(s situation, n *nodePlan) bool {
 	_, paused := kube.Paused(n.object)
 	hasData := slices.ContainsFunc(n.pods, func(p *podView) bool { return len(p.uses) > 0 && !move.IsForced(p.pod) })
-	if paused || hasData || n.isCordoned() || s.budget.IsMassFailure() {
+	if paused || hasData || n.isCordoned() || s.limiter.IsMassFailure() {
 		return false
 	}
 	m := &plannedMove{closure: &closure{node: n}}
-	findings := slices.Concat(checkObstacle(s, m), checkVeto(s, m), s.budget.CheckHoldOff(budget.Request{}))
+	findings := slices.Concat(checkObstacle(s, m), checkVeto(s, m), s.limiter.CheckHoldOff(budget.Request{}))
 	for _, held := range s.holds[n.name].Fenced() {
 		if driver := s.csiDriver(s.drivers.DriverOf(held.Handle)); driver != nil {
 			findings = findings.With(checkPause("CSIDriver", driver))

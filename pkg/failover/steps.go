@@ -10,9 +10,9 @@ import (
 // situation is what a step may read.
 type situation struct {
 	*clusterView
-	budget *budget.Budget
-	// yielding are the held nodes whose holds may end early.
-	yielding []string
+	limiter *budget.Budget
+	// releasable are the held nodes whose holds may end early.
+	releasable []string
 }
 
 // step checks one thing about a move. It changes nothing.
@@ -47,9 +47,9 @@ var limitSteps = []step{
 	ask((*budget.Budget).CheckRate),
 }
 
-// ask makes a step of one of the budget's checks.
+// ask makes a step of the check of one limit.
 func ask(check func(*budget.Budget, budget.Request) move.Findings) step {
-	return func(s situation, m *plannedMove) move.Findings { return check(s.budget, m.request) }
+	return func(s situation, m *plannedMove) move.Findings { return check(s.limiter, m.request) }
 }
 
 // whileAllowed skips a step once an earlier one has objected. The other steps always run, so that a user learns

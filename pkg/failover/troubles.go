@@ -48,7 +48,7 @@ func (c *Controller) troublesOf(p plan) move.Troubles {
 }
 
 func (c *Controller) troubleOf(p plan, n *nodePlan) move.Trouble {
-	t := move.Trouble{Subject: n.subject, Phase: n.state.Phase(), Fence: n.fenceInTurn()}
+	t := move.Trouble{Subject: n.subject, Phase: n.state.Phase(), Fence: n.activeFence()}
 	if c.cfg.Mode != ModeEnforce {
 		return t
 	}
@@ -70,7 +70,7 @@ func (c *Controller) troubleOf(p plan, n *nodePlan) move.Trouble {
 	return t
 }
 
-// logTroubles logs each node that has entered another phase, or the turn of another fence.
+// logTroubles logs each node that has entered another phase, or has escalated to another fence.
 func logTroubles(ctx context.Context, before, after move.Troubles) {
 	for node, t := range after.ByNode {
 		last := before.ByNode[node]
@@ -165,7 +165,7 @@ func (c *Controller) PowerOffs() []string { return c.nodesWithOrder(move.SwitchM
 // InMaintenance returns the failed nodes whose power is only read: they are cordoned, may be rebooting, or have read off already.
 func (c *Controller) InMaintenance() []string { return c.nodesWithOrder(move.ReadMachine) }
 
-// Reboots returns the failed nodes whose pods have left behind a storage fence, and whose machines may be rebooted.
+// Reboots returns the failed nodes whose pods have moved after a storage fence, and whose machines may be rebooted.
 func (c *Controller) Reboots() []string { return c.nodesWithOrder(move.RebootMachine) }
 
 func (c *Controller) nodesWithOrder(order move.MachineOrder) []string {

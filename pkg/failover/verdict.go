@@ -81,7 +81,7 @@ func hasBegunToMove(s situation, cl *closure) bool {
 	if detached || len(cl.pods) == 0 {
 		return false
 	}
-	return s.budget.IsGranted(cl.asRequest())
+	return s.limiter.IsGranted(cl.asRequest())
 }
 
 // checkObjects waits if the snapshot lacks an object that the steps need. A Node that was deleted while it

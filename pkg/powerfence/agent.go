@@ -64,19 +64,19 @@ func askAgent(ctx context.Context, d device, a action) (report agentspec.Report,
 	var output boundedOutput
 	exitCode, err := runProgram(ctx, d, input.String()+"action="+string(a)+"\n", &output)
 	printed := output.String()
-	saysOff := exitCode == exitOff
+	reportsOff := exitCode == exitOff
 	if d.isBuiltIn() {
 		var unreadable error
 		report, unreadable = agentspec.ParseReport(printed)
 		err = cmp.Or(err, unreadable)
-		saysOff = saysOff && report.Off // a Go program that crashes has the same exit code
+		reportsOff = reportsOff && report.Off // a Go program that crashes has the same exit code
 	}
 	switch {
 	case ctx.Err() != nil:
 		err = fmt.Errorf("killed without an answer (its timeout is %v): %w", d.timeout, ctx.Err())
 	case strings.Contains(printed, "Ignoring unknown option"):
 		err = errUnknownParameter
-	case a == actionStatus && saysOff:
+	case a == actionStatus && reportsOff:
 		return report, errReadsOff
 	case err == nil, errors.Is(err, exec.ErrWaitDelay):
 		return report, nil

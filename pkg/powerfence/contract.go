@@ -34,7 +34,7 @@ func lookPath(name string) (string, error) {
 	return path, err
 }
 
-// findAgent returns the path of an agent whose "off" is a proof.
+// findAgent returns the path of an agent whose "off" really cuts the power.
 func findAgent(name string, forImage bool) (string, error) {
 	path, err := lookPath(name)
 	target, _ := filepath.EvalSymlinks(path) // empty if there is none

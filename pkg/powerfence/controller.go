@@ -113,7 +113,7 @@ func New(cfg Config) (*Controller, error) {
 	c.reports.byTarget, c.deleted.byName = map[string]agentspec.Report{}, map[string]deletedNode{}
 	c.reports.lockedSince = map[string]time.Time{}
 	c.logins.clock, c.logins.byCredential = cfg.Clock, map[string]*login{}
-	c.quotas.paidAt, c.quotas.turns = map[string]time.Time{}, map[job]turn{}
+	c.quotas.paidAt, c.quotas.nextRuns = map[string]time.Time{}, map[job]nextRun{}
 	if cfg.HasFailedEarlier == nil {
 		c.cfg.HasFailedEarlier = c.hasSentOff
 	}
@@ -219,7 +219,7 @@ func (c *Controller) processNode(ctx context.Context, name string, p *progress) 
 	switch {
 	case err == nil && due:
 		p.failures = 0
-	case err == nil, ctx.Err() != nil, errors.Is(err, errOwnNode), errors.Is(err, errAwaitsTurn), apierrors.IsConflict(err):
+	case err == nil, ctx.Err() != nil, errors.Is(err, errOwnNode), errors.Is(err, errAwaitsQuota), apierrors.IsConflict(err):
 	default:
 		p.failures++
 		c.waits.setError(name, err.Error())

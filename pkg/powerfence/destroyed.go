@@ -86,7 +86,7 @@ func (c *Controller) readDeleted(ctx context.Context, name string) {
 	if node.Node == nil {
 		return
 	}
-	c.inTurn(node.Node, "identify", func() { c.identify(ctx, node.Node, methodsOf(c.file.Load().devicesOf(node.Node))) })
+	c.withinQuota(node.Node, "identify", func() { c.identify(ctx, node.Node, methodsOf(c.file.Load().devicesOf(node.Node))) })
 	if err := c.syncConfigMaps(ctx); err != nil {
 		klog.FromContext(ctx).Error(err, "Failed to check the machine of a deleted Node, retrying", "node", name)
 		return
@@ -113,7 +113,7 @@ func (c *Controller) reportsDestroyed(m method) bool {
 	return report.Destroyed
 }
 
-// isDestroyed reports whether there is no machine left to start. It is no proof that the node is off.
+// isDestroyed reports whether there is no machine left to start. It does not show that the node is off.
 func (c *Controller) isDestroyed(t trust, node *v1.Node) bool {
 	return recordOf(node).Destroyed || slices.ContainsFunc(t.startable(node), c.reportsDestroyed)
 }

@@ -35,7 +35,7 @@ func (c *Controller) compareAgain(ctx context.Context, t trust, node *v1.Node, m
 	if now.isVeto() {
 		c.findings.noteVeto(node.Name)
 	}
-	stillUnproven := before.Outcome == unproven && now.Outcome == unproven && t.proofNeeded() == ""
+	stillUnproven := before.Outcome == unproven && now.Outcome == unproven && t.testNeeded() == ""
 	if now.Outcome == passed || stillUnproven {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (c *Controller) identifyDown(ctx context.Context, name string) {
 	if err != nil || recordOf(node).Destroyed {
 		return
 	}
-	c.inTurn(node, "identify", func() { c.identify(ctx, node, c.trust().methodsWith(node, unproven, wrongMachine, notPermitted)) })
+	c.withinQuota(node, "identify", func() { c.identify(ctx, node, c.trust().methodsWith(node, unproven, wrongMachine, notPermitted)) })
 }
 
 // identify has the built-in agents among the methods name their machines. It returns an error for each target that

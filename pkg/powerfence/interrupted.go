@@ -30,7 +30,7 @@ func (c *Controller) finishInterruptedTests(ctx context.Context) {
 		if err != nil { // an entry with its name may still start the machine
 			node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: r.Node}}
 		}
-		c.inTurn(node, "finish test "+key, func() { c.finishInterruptedTest(ctx, key, r) })
+		c.withinQuota(node, "finish test "+key, func() { c.finishInterruptedTest(ctx, key, r) })
 	}
 }
 

@@ -121,7 +121,8 @@ func (c *Controller) findSuspectDevice(node *v1.Node, f *file) string {
 	return ""
 }
 
-// findSilentDevice is for a node that is up. Once it has failed, the device is tried all the same.
+// findSilentDevice returns an obstacle if no power device of a working node has answered. It serves only the forecast:
+// once the node has failed, the device is tried anyway.
 func (c *Controller) findSilentDevice(t trust, node *v1.Node) string {
 	if c.findings.get(node.Name).state == deviceUnreachable && len(c.answering(t, node)) == 0 {
 		return "its power device did not answer at the last check"

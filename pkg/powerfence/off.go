@@ -78,7 +78,7 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	return c.taint(ctx, node, m, p, c.readings.get(silence{node.Name, node.renewTime}).isOff)
 }
 
-// chooseMethod returns the method whose turn it is, or nil if the machine may not be switched off after all.
+// chooseMethod returns the method to try next, or nil if the machine may not be switched off after all.
 func (c *Controller) chooseMethod(ctx context.Context, t trust, node nodeWithLease, p *progress) (method, error) {
 	methods := t.usable(node.Node)
 	if len(methods) == 0 {

@@ -23,7 +23,7 @@ const (
 // Proof proves that a node's devices are its own. Unless an agent names the node's machine, it switches the drained node
 // off and on.
 type Proof struct {
-	// File is as in Config.
+	// File is the path of the power file.
 	File string
 	Node string
 	// Namespace is that of the Controller, and gets the result. If it is empty, nothing is stored.
@@ -90,15 +90,15 @@ func (p Proof) Run(ctx context.Context) error {
 	return nil
 }
 
-// disproof is an error that shows a method to be wrong. Any other error shows nothing.
-type disproof string
+// testFailure is an error that shows a method to be wrong. Any other error shows nothing.
+type testFailure string
 
-func (d disproof) Error() string { return string(d) }
+func (d testFailure) Error() string { return string(d) }
 
-func isDisproof(err error) bool { return errors.As(err, new(disproof)) }
+func isTestFailure(err error) bool { return errors.As(err, new(testFailure)) }
 
 func readsOffWhileRunning(m method, node string) error {
-	return disproof(fmt.Sprintf("%s reads the machine as off while node %s runs: the entry names another machine", m, node))
+	return testFailure(fmt.Sprintf("%s reads the machine as off while node %s runs: the entry names another machine", m, node))
 }
 
 func (p Proof) proveMethod(ctx context.Context, f *file, m method, leaseDuration time.Duration) error {
@@ -133,7 +133,7 @@ func (p Proof) proveMethod(ctx context.Context, f *file, m method, leaseDuration
 		} else {
 			err = offErr
 		}
-		rec.noteDisproof(ctx, err)
+		rec.noteTestFailure(ctx, err)
 	}
 	p.printf("Switching it on")
 	if onErr := errors.Join(callAgent.each(context.WithoutCancel(ctx), m, actionOn)...); onErr != nil {
@@ -144,7 +144,7 @@ func (p Proof) proveMethod(ctx context.Context, f *file, m method, leaseDuration
 	}
 	rec.noteOn(ctx)
 	// If the API server stopped with that call, only the boot ID shows that its machine was not this node's.
-	if !isDisproof(err) && ctx.Err() == nil {
+	if !isTestFailure(err) && ctx.Err() == nil {
 		p.printf("Waiting up to %v for a new boot", bootTimeout)
 		err = errors.Join(err, p.awaitBoot(ctx, m, before.Status.NodeInfo.BootID))
 	} else {
@@ -157,7 +157,7 @@ func (p Proof) proveSilence(ctx context.Context, m method, leaseDuration time.Du
 	p.printf("The device reports off. Watching the Lease for %v", leaseDuration)
 	_, renewed, err := p.watchLease(ctx, leaseDuration)
 	if renewed {
-		return disproof(fmt.Sprintf("node %s still renews its Lease, so %s has switched off ANOTHER machine, or none: correct its entry, and check your other machines", p.Node, m))
+		return testFailure(fmt.Sprintf("node %s still renews its Lease, so %s has switched off ANOTHER machine, or none: correct its entry, and check your other machines", p.Node, m))
 	}
 	return err
 }
@@ -191,7 +191,7 @@ func (p Proof) awaitBoot(ctx context.Context, m method, oldBoot string) error {
 		case off.Node == nil, node.renewTime.Equal(off.renewTime):
 			off, silentAt = node, time.Now()
 		case time.Since(silentAt) > bootReportedWithin && !nodestate.Reported(node.Node).Unknown():
-			return false, disproof(fmt.Sprintf("node %s is back with the same boot ID, so %s only suspends or isolates the machine, or switches another: do not use it", p.Node, m))
+			return false, testFailure(fmt.Sprintf("node %s is back with the same boot ID, so %s only suspends or isolates the machine, or switches another: do not use it", p.Node, m))
 		}
 		return false, nil
 	})

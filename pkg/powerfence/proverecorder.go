@@ -76,9 +76,9 @@ func (r *resultRecorder) refute(ctx context.Context, wrong error) error {
 	return errors.Join(wrong, r.write(ctx, nil))
 }
 
-// noteDisproof stores a failure at once. end repeats a write that fails.
-func (r *resultRecorder) noteDisproof(ctx context.Context, err error) {
-	if wrong, ok := errors.AsType[disproof](err); ok {
+// noteTestFailure stores a failure at once. end repeats a write that fails.
+func (r *resultRecorder) noteTestFailure(ctx context.Context, err error) {
+	if wrong, ok := errors.AsType[testFailure](err); ok {
 		r.result.Outcome, r.result.Reason = failed, wrong.Error()
 		_ = r.write(ctx, nil)
 	}
@@ -92,7 +92,7 @@ func (r *resultRecorder) noteOn(ctx context.Context) {
 
 // end stores what the test has shown, and returns its error.
 func (r *resultRecorder) end(ctx context.Context, testErr error) error {
-	if wrong, ok := errors.AsType[disproof](testErr); ok {
+	if wrong, ok := errors.AsType[testFailure](testErr); ok {
 		r.result.Outcome, r.result.Reason = failed, wrong.Error()
 	} else if testErr == nil {
 		r.result.Outcome, r.result.Reason = passed, ""

@@ -35,14 +35,14 @@ const (
 type quotas struct {
 	mu sync.Mutex
 	// paidAt is when the share of a credential has covered the requests so far.
-	paidAt map[string]time.Time
-	turns  map[job]turn
+	paidAt   map[string]time.Time
+	nextRuns map[job]nextRun
 }
 
 // job is work that is repeated for as long as it does not succeed.
 type job struct{ node, name string }
 
-type turn struct {
+type nextRun struct {
 	began time.Time
 	// at is when the job may run again. A later debt does not move it, so no job starves.
 	at time.Time
@@ -72,25 +72,25 @@ func (q *quotas) freeAt(devices []device) (at time.Time) {
 	return at
 }
 
-func (q *quotas) turnOf(j job) time.Time {
+func (q *quotas) nextRunOf(j job) time.Time {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.turns[j].at
+	return q.nextRuns[j].at
 }
 
-// noteRun gives a job that has lasted for the grace period its next turn at freeAt.
+// noteRun gives a job that has lasted for the grace period its next run at freeAt.
 func (q *quotas) noteRun(j job, start, freeAt, now time.Time, grace time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	next := q.turns[j]
+	next := q.nextRuns[j]
 	if start.Sub(next.at) > jobEndsAfter {
 		next.began = start
 	}
 	if next.at = now; now.Sub(next.began) >= grace {
 		next.at = move.Latest(now, freeAt)
 	}
-	q.turns[j] = next
-	maps.DeleteFunc(q.turns, func(_ job, t turn) bool { return now.Sub(t.at) > time.Hour })
+	q.nextRuns[j] = next
+	maps.DeleteFunc(q.nextRuns, func(_ job, t nextRun) bool { return now.Sub(t.at) > time.Hour })
 }
 
 // callAndSpend is callAsLeader for all but the checks, whose number does not depend on what is stuck.
@@ -101,10 +101,10 @@ func (c *Controller) callAndSpend(ctx context.Context, d device, a action) error
 	return err
 }
 
-// inTurn runs a job for a node, unless it is stuck, and the debt that its last run has left is still being paid.
-func (c *Controller) inTurn(node *v1.Node, name string, run func()) {
+// withinQuota runs a job for a node, unless it is stuck, and the debt that its last run has left is still being paid.
+func (c *Controller) withinQuota(node *v1.Node, name string, run func()) {
 	j, devices, start := job{node.Name, name}, c.file.Load().devicesOf(node), c.cfg.Clock.Now()
-	if start.Before(c.quotas.turnOf(j)) {
+	if start.Before(c.quotas.nextRunOf(j)) {
 		return
 	}
 	before := c.quotas.freeAt(devices)
@@ -114,14 +114,14 @@ func (c *Controller) inTurn(node *v1.Node, name string, run func()) {
 	}
 }
 
-// admitRecheck spends the requests of a repeated check, if that has its turn. An outage of the platform hits all nodes,
+// admitRecheck spends the requests of a repeated check, if the quota allows it. An outage of the platform hits all nodes,
 // so they share one job.
 func (c *Controller) admitRecheck(node *v1.Node) bool {
 	j, now, devices := job{name: "recheck"}, c.cfg.Clock.Now(), c.file.Load().devicesOf(node)
 	if !slices.ContainsFunc(devices, device.hasQuota) {
 		return true
 	}
-	if now.Before(c.quotas.turnOf(j)) {
+	if now.Before(c.quotas.nextRunOf(j)) {
 		return false
 	}
 	for _, d := range devices {
@@ -131,7 +131,7 @@ func (c *Controller) admitRecheck(node *v1.Node) bool {
 	return true
 }
 
-// limitRoutineChecks returns the nodes to check in one round. Routine checks take turns, oldest first, in a share of their
+// limitRoutineChecks returns the nodes to check in one round. Routine checks run in rotation, oldest first, in a share of their
 // own, so that a large cluster does not use up that of a stuck fence.
 func (c *Controller) limitRoutineChecks(f *file, nodes []*v1.Node) (due []*v1.Node) {
 	var routine []*v1.Node

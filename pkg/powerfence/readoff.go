@@ -63,7 +63,7 @@ func (c *Controller) keepReading(ctx context.Context, s silence, slots chan stru
 	for reads := 1; lasts(); reads++ {
 		slots <- struct{}{}
 		if node := c.getUnfenced(s.node); node != nil {
-			c.inTurn(node, "watch since "+s.renewTime.String(), func() { c.read(ctx, node, s) })
+			c.withinQuota(node, "watch since "+s.renewTime.String(), func() { c.read(ctx, node, s) })
 		}
 		<-slots
 		select {

@@ -111,7 +111,7 @@ func (c *Controller) readBeforeReboots(ctx context.Context) {
 		}
 		if proven := t.methodsWith(node, passed); len(proven) > 0 {
 			read := func() { c.readings.note(s, c.call.verifyOff(ctx, proven[0], nil), c.cfg.Clock.Now()) }
-			wg.Go(func() { c.inTurn(node, "read before reboot", read) })
+			wg.Go(func() { c.withinQuota(node, "read before reboot", read) })
 		}
 	}
 }

@@ -16,17 +16,28 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
+// This file has the reconciler of the power fence. It takes a failed node through these steps, and records its phase in
+// an annotation of the Node:
+//  1. Switch the machine off, and read its power device to verify that.
+//  2. Taint the Node out-of-service, so that Kubernetes deletes its pods and detaches its volumes.
+//  3. Once those have left, switch the machine on.
+//  4. Remove the taint and the record when the node reports a new boot.
+//
+// If the old boot reports again after step 2, the device has switched another machine, and all power fencing stops.
+// observe collects the input of decide. It also records in p when it first saw each state, which no object keeps.
+
 const (
 	requestTimeout = 10 * time.Second
-	// abandonAfter is how long after the last moment at which an "off" could land a fence is given up that is
-	// no longer wanted. By then a machine that it has hit no longer counts as responding.
+	// abandonAfter is how long a fence that is no longer wanted is kept after its "off" could last have taken effect. If
+	// the "off" did stop the machine, the node has stopped responding by then.
 	abandonAfter = time.Minute
 	// bootReportedWithin is how long a new boot may renew the Lease before it reports its boot ID.
 	bootReportedWithin = 30 * time.Second
 )
 
-// errAwaitsTurn is neither a failure of a step nor its success.
-var errAwaitsTurn = errors.New("the step waits for the platform's quota")
+// errAwaitsQuota means that a step has not run, to stay within the platform's API quota. It does not count as a
+// failure.
+var errAwaitsQuota = errors.New("the step waits for the platform's quota")
 
 // progress is what is known of a node between reconciles. Losing it only costs time.
 type progress struct {
@@ -35,7 +46,7 @@ type progress struct {
 	// failures counts the reconciles that failed in a row. retryAt is when the step may be tried again.
 	failures int
 	retryAt  time.Time
-	// attempts counts those that have not shown the machine to be off, and so selects the next method.
+	// attempts counts the attempts that have not shown the machine to be off. It selects the power device to try next.
 	attempts int
 	// uncertainUntil is how long an "off" of this or an earlier leader may still take effect. It is zero
 	// until a record is written or found.
@@ -49,11 +60,13 @@ type progress struct {
 	deletionTried bool
 	// startCheckedAt is when the machine was switched on, or last checked since.
 	startCheckedAt time.Time
-	// described is true once this leader has named a wait of the node.
+	// described is true once this leader has reported what the node waits for. Only the first report takes its start time
+	// from the record.
 	described bool
 }
 
-// reconcile takes the next step of a node. The caches say whether one is due, and live objects which.
+// reconcile takes the next step for a node. It decides from the caches whether a step is due. runStep then decides
+// again from a live read, so that a stale cache switches nothing.
 func (c *Controller) reconcile(ctx context.Context, name string, p *progress) error {
 	cached, err := c.nodes.Get(name)
 	if err != nil {
@@ -78,8 +91,8 @@ func (c *Controller) reconcile(ctx context.Context, name string, p *progress) er
 	case next == stepDestroyed:
 		return c.recordDestroyed(ctx, cached)
 	}
-	err = errAwaitsTurn
-	c.inTurn(cached, string(next), func() { err = c.runStep(ctx, name, p) })
+	err = errAwaitsQuota
+	c.withinQuota(cached, string(next), func() { err = c.runStep(ctx, name, p) })
 	return err
 }
 
@@ -192,8 +205,8 @@ func (c *Controller) isWanted(node nodeWithLease, readsOff bool) bool {
 	return down && oursToFence && slices.Contains(planned, node.Name)
 }
 
-// dueAt is when the delay ends for a node that is Unknown and not silent, or the time for a boot. Without either it is
-// zero, so that no other clock matters.
+// dueAt returns the earliest time at which the machine may be switched off, or zero if it need not wait. A machine that
+// is booting gets the time for that. A node whose kubelet port is not silent also gets the delay of the power file.
 func (c *Controller) dueAt(node *v1.Node) time.Time {
 	due := c.bootEndsAt(node)
 	if delay := c.file.Load().delay; delay > 0 && !c.cfg.Evidence.Evidence().IsSilent(node.Name) {

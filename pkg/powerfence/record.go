@@ -53,7 +53,7 @@ type fenceRecord struct {
 	Destroyed bool `json:"destroyed,omitempty"`
 }
 
-// lastReportOf returns nil if Ready is Unknown.
+// lastReportOf returns when the kubelet last wrote the Ready condition, or nil if that is Unknown.
 func lastReportOf(node *v1.Node) *metav1.Time {
 	if nodestate.Reported(node).Unknown() {
 		return nil

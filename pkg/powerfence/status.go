@@ -128,7 +128,8 @@ func (t trust) findUnverifiedRights(nodes []*v1.Node, isSpared func(*v1.Node) bo
 	}}
 }
 
-// findSilentDevices only warns of the nodes that another device can switch off.
+// findSilentDevices reports the power devices that do not answer. That is only a warning for a node that another device
+// can switch off.
 func (c *Controller) findSilentDevices(t trust) (problems []status.Problem) {
 	var needed, spare []string
 	for _, name := range c.Unreachable() {
@@ -154,7 +155,7 @@ func (c *Controller) findSilentDevices(t trust) (problems []status.Problem) {
 	return problems
 }
 
-// Qualify adds to the forecasts of a power fence what is no obstacle to trying it: its delay, a missing proof or
+// Qualify adds to the forecasts of a power fence what is no obstacle to trying it: its delay, a missing test or
 // answer, calls that fail, and a device that loses power with its machine.
 func (c *Controller) Qualify(pods []status.Pod) { move.Qualify(pods, c.Caveats()) }
 
@@ -207,7 +208,7 @@ func (c *Controller) findCaveats(t trust, node *v1.Node, losesPower bool) (cavea
 			Detail: fmt.Sprintf("the machine would be switched off %v after node %s has failed (delay in the power file)", t.file.delay, node.Name),
 		}})
 	}
-	if t.proofNeeded() == "" && len(t.methodsWith(node, unproven)) > 0 {
+	if t.testNeeded() == "" && len(t.methodsWith(node, unproven)) > 0 {
 		add(move.Unproven, move.PowerUnproven, "a power device of node "+node.Name+" has not passed a power test, and is used all the same; if it is another machine's, two nodes would write the pod's volumes")
 	}
 	return caveats

@@ -23,19 +23,19 @@ type trust struct {
 	// reports and nodes are the current ones.
 	reports *reports
 	nodes   nodeIndex
-	// proofNeeded returns why unproven methods are not used, or "".
-	proofNeeded func() string
-	onlyReads   bool
+	// testNeeded returns why unproven methods are not used, or "".
+	testNeeded func() string
+	onlyReads  bool
 }
 
 func (c *Controller) trust() trust {
 	t := trust{file: c.file.Load(), results: ptr.Deref(c.results.Load(), nil), reports: &c.reports, nodes: nodeIndex(c.nodesByIdentifier)}
 	t.byPattern = t.results.byPattern()
-	t.proofNeeded = sync.OnceValue(func() string { return c.whyProofIsNeeded(t) })
+	t.testNeeded = sync.OnceValue(func() string { return c.whyTestIsNeeded(t) })
 	return t
 }
 
-func (c *Controller) whyProofIsNeeded(t trust) string {
+func (c *Controller) whyTestIsNeeded(t trust) string {
 	if t.file.requireProof {
 		return "the power file has requireProof: true"
 	}
@@ -115,7 +115,7 @@ func (t trust) startable(node *v1.Node) []method {
 
 // usable returns the methods whose "off" is relied on.
 func (t trust) usable(node *v1.Node) []method {
-	if t.proofNeeded() != "" {
+	if t.testNeeded() != "" {
 		return t.methodsWith(node, passed)
 	}
 	return t.plausible(node)
@@ -134,10 +134,10 @@ func (t trust) findObstacle(node *v1.Node) string {
 	}
 	for _, d := range t.file.devicesOf(node) {
 		if _, known := t.reports.get(d); d.isBuiltIn() && !known {
-			return fmt.Sprintf("agent %s has not named its machine yet, and %s", d, t.proofNeeded())
+			return fmt.Sprintf("agent %s has not named its machine yet, and %s", d, t.testNeeded())
 		}
 	}
-	return "its entry has not passed `ha-sidecar power test`, and " + t.proofNeeded()
+	return "its entry has not passed `ha-sidecar power test`, and " + t.testNeeded()
 }
 
 // findVeto returns why an agent's report rules out a method of the node, or "".

@@ -143,7 +143,7 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 		reason, wait.Message = waitUncertain, "an earlier call may still switch off "+machine
 		wait.Deadline = move.Latest(p.uncertainUntil, p.offSince).Add(abandonAfter + requestTimeout)
 	}
-	if at := c.quotas.turnOf(job{node.Name, string(next)}); at.After(c.cfg.Clock.Now()) {
+	if at := c.quotas.nextRunOf(job{node.Name, string(next)}); at.After(c.cfg.Clock.Now()) {
 		wait.Message += "; to spare the platform's quota, the next attempt is at " + at.UTC().Format(time.TimeOnly+" MST")
 	}
 	wait.Reason, wait.Remedy = string(reason), reason.Row().Remedy

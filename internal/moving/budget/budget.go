@@ -87,7 +87,7 @@ type Request struct {
 type Budget struct {
 	limits Limits
 	seen   Observation
-	// limit is that of the failing nodes, and of the held ones.
+	// limit is how many nodes may fail at once, and also how many may be held.
 	limit int
 	// before is the ledger as the last decision left it.
 	before, ledger Ledger
@@ -121,7 +121,7 @@ func (b *Budget) Close() Ledger {
 	return b.ledger
 }
 
-// Forecaster returns a function that gives the budget which would follow this closed one if one more node failed.
+// Forecaster returns a function that gives the Budget which would follow this closed one if one more node failed.
 func (b *Budget) Forecaster() func(node string, stateOf func(string) nodestate.State) *Budget {
 	// This much is copied for each node, so it omits what decides nothing.
 	live := Ledger{Breakers: b.ledger.Breakers, Trials: b.ledger.Trials, Spent: b.ledger.Spent, Grants: maps.Clone(b.ledger.Grants)}

@@ -44,7 +44,7 @@ func HasMovedPodsOff(node *v1.Node) bool {
 }
 
 // machineRecord has the fields of the power fence's record that other controllers read. A kubelet can write that
-// record, so it is no proof that the machine is off.
+// record, so it does not show that the machine is off.
 type machineRecord struct {
 	Phase     string `json:"phase"`
 	BootID    string `json:"bootID"`

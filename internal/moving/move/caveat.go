@@ -23,14 +23,14 @@ func OutcomesOf(p *status.Pod) [4]*status.Outcome {
 	return [4]*status.Outcome{LostPath: &p.LostPath, DeadNode: &p.DeadNode, Stopped: &p.Stopped, PowerLoss: &p.PowerLoss}
 }
 
-// Caveat is a finding about a forecast that the plan does not know of, such as a missing proof or a dead webhook.
+// Caveat is a finding about a forecast that the plan does not know of, such as an untested fence or a dead webhook.
 type Caveat struct {
 	Finding
 	// Result is the best that it leaves.
 	Result status.Result
 }
 
-// Unproven is the result of a caveat that lets the move go on, behind a fence that may not work.
+// Unproven is the result of a caveat that lets the move go on with a fence that may not work.
 const Unproven status.Result = "Unproven"
 
 // Check returns the caveats of a pod that would leave its node in a way. It does not change the pod.
@@ -64,7 +64,8 @@ func severityOf(o status.Outcome) int {
 	return slices.Index(severities, o.Result)
 }
 
-// Weaken never makes an outcome better. The first of the most severe caveats explains it.
+// Weaken applies the caveat to a forecast, which can only get worse by it. The first of the most severe caveats
+// explains the result.
 func (c Caveat) Weaken(o status.Outcome) status.Outcome {
 	if slices.Index(severities, c.Result) > severityOf(o) {
 		o.Reason, o.Message, o.Remedy = string(c.Reason), c.Explanation(), cmp.Or(c.Remedy, c.Reason.Forecast().Remedy)

@@ -40,7 +40,8 @@ func NamesNetworkFilesystem(pv *v1.PersistentVolume) bool {
 	return isShare(pv, source) || IsNetworkFilesystem(source.FSType) || attributesName(source.VolumeAttributes, IsNetworkFilesystem)
 }
 
-// attributesName is for drivers that take the filesystem from a parameter of their own.
+// attributesName reports whether a volume's attributes name a matching filesystem. Some drivers take it from a
+// parameter of their own.
 func attributesName(attributes map[string]string, matches func(fsType string) bool) bool {
 	for key, value := range attributes {
 		if strings.HasSuffix(strings.ToLower(key), "fstype") && matches(value) {

@@ -6,9 +6,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// NextFence returns the fence whose turn it is for a driver's volume that failed at a time, and when that turn ends.
-// The last fence that covers the volume keeps its turn. A later fence never cancels an earlier one, whose call may
-// still land. The offer is zero if no fence covers the volume.
+// NextFence returns the fence that the escalation has reached for a driver's volume that failed at failedAt, and when
+// that fence times out. The last fence that covers the volume never times out. A later fence never cancels an earlier
+// one, whose call may still take effect. The offer is zero if no fence covers the volume.
 func NextFence(offers []volume.FenceOffer, driver string, failedAt, now time.Time) (next volume.FenceOffer, until time.Time) {
 	until = failedAt
 	for _, offer := range offers {

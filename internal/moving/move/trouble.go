@@ -33,7 +33,7 @@ type Trouble struct {
 	// Subject has the node's name, and what its remedies depend on.
 	Subject Subject
 	Phase   nodestate.Phase
-	// Fence names the fence whose turn it is, or is empty.
+	// Fence names the fence that the escalation has reached, or is empty.
 	Fence string
 	// Pending are the moves that have not begun, with what the deciding fence has found.
 	Pending []Progress
@@ -48,7 +48,7 @@ type Trouble struct {
 	HasPodsToMove bool
 }
 
-// MachineOrder is what a plan asks of the machine fence. It is zero until that fence has its turn.
+// MachineOrder is what a plan asks of the machine fence. It is zero until the escalation reaches that fence.
 type MachineOrder int
 
 const (

@@ -3,7 +3,7 @@ package move
 import "time"
 
 // Deadline says how a wait ends. At its deadline ha-sidecar goes on if that is safe. Otherwise the wait becomes a
-// problem with an alert, and lasts: no timer replaces a proof.
+// problem with an alert, and lasts: no timeout shows that a node has stopped writing.
 type Deadline struct {
 	// After is how long the wait may last, unless the waiting controller gives a time of its own.
 	After time.Duration
@@ -13,16 +13,18 @@ type Deadline struct {
 	Then string
 }
 
-// pageAfter leaves time for a scrape within two minutes.
+// pageAfter is the usual deadline of a successor. Prometheus can then still alert within two minutes.
 const pageAfter = 100 * time.Second
 
-// afterAFailure is for a wait that a pod can also have without one.
+// afterAFailure is the deadline of a wait that a pod can also have in an ordinary start, where it gets more time.
 var afterAFailure = Deadline{After: pageAfter, SetBy: "1m40s, or 3m for a start that follows no failure"}
 
-// problemAfter is for a wait that only a change in the cluster can end.
+// problemAfter returns the deadline of a wait that only a change in the cluster can end. After d it is reported as a
+// problem.
 func problemAfter(d time.Duration) Deadline { return Deadline{After: d} }
 
-// endsAfter is for a wait whose controller knows when it ends. If it gives no time, it waits for something else.
+// endsAfter returns the deadline of a wait that ends by itself, at a time that its controller gives. If the controller
+// gives no time, the wait is overdue after a minute.
 func endsAfter(setBy, then string) Deadline {
 	return Deadline{After: time.Minute, SetBy: setBy, Then: then}
 }

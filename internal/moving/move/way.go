@@ -67,7 +67,7 @@ type Pod struct {
 	Overlaps string
 	// Scatters says which disk filesystem might end up with pods on two nodes. No fence prevents that.
 	Scatters string
-	// Unfenced says what the pod can write that is not behind the fence.
+	// Unfenced says what the pod can write that the fence does not cover.
 	Unfenced string
 	// CutsOff says which pod has opted out and would lose a volume to the fence.
 	CutsOff string

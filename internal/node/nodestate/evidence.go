@@ -10,14 +10,18 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// What else is known of a node with a late Lease decides when it counts as failed, and under which limit (ADR 49).
-// None of it proves that the node has stopped writing.
+// A late Lease alone does not show whether a machine has died or has only lost the API server. This file adds two
+// signals: a probe of the kubelet's port, and the machine's power device. They decide two things (ADR 49):
+//   - whether the node counts as failed before Kubernetes sets its Ready condition to Unknown;
+//   - which limit applies. Silent nodes, whose ports do not answer, have their own limit on how many may fail at once.
+//
+// Neither signal shows that the node has stopped writing. Only a fence does.
 
 // silentFor is how long a port must be silent before its node fails by its Lease.
 const silentFor = 10 * time.Second
 
 // isLate reports whether a renewal is missing. A kubelet renews after a quarter of the Lease's duration, plus 4%.
-func (s sighting) isLate(now time.Time) bool { return now.Sub(s.at) >= s.lateAfter }
+func (s observation) isLate(now time.Time) bool { return now.Sub(s.at) >= s.lateAfter }
 
 // node returns the cached Node, or nil.
 func (l *Leases) node(name string) *v1.Node {
@@ -30,16 +34,19 @@ func (l *Leases) node(name string) *v1.Node {
 
 func (l *Leases) isKnownOff(name string) bool { return Reported(l.node(name)).OffTaint != "" }
 
-// isFiltered reports whether a node has renewed its Lease while its port got no probe through.
+// isFiltered reports whether a firewall seems to drop the probes: the node has renewed its Lease since its port stopped
+// answering.
 func (l *Leases) isFiltered(name string) bool {
 	missedSince := l.ports[name].missedSince
 	return !missedSince.IsZero() && l.seen[name].at.After(missedSince)
 }
 
-// weigh sorts the nodes whose ports do not answer. Such a node is checked as soon as any Lease is late, because
-// the Leases of a rack that loses power become late over ten seconds. silent has those that do not answer now,
-// whatever they did before.
-func (l *Leases) weigh(now time.Time) (e volume.NodeEvidence, silent sets.Set[string]) {
+// evaluatePorts classifies the nodes whose ports do not answer. All of them are reported as soon as one has a late
+// Lease, because the Leases of a rack that loses power become late over ten seconds.
+//
+// silent has each such node that is not behind a firewall. e.Silent, which selects the limit, leaves out those whose
+// port still answered after their kubelet had stopped renewing.
+func (l *Leases) evaluatePorts(now time.Time) (e volume.NodeEvidence, silent sets.Set[string]) {
 	var unfiltered []string
 	anyLate := false
 	for name, p := range l.ports {
@@ -130,30 +137,32 @@ func (l *Leases) isLateAndSilent(name string, now time.Time) bool {
 	return l.seen[name].isLate(now) && l.silent.Has(name)
 }
 
-// ground is why a node may count as failed while Kubernetes still has it as Ready.
-type ground int
+// earlyEvidence is the reason why a node may count as failed while Kubernetes still reports it as Ready.
+type earlyEvidence int
 
 const (
-	noGround ground = iota
-	// leaseAlone needs the whole grace, and an API server that has been available.
+	noEvidence earlyEvidence = iota
+	// leaseAlone means that the probe is of no use. Confirm then waits for the whole grace period, during which the API
+	// server must have been available.
 	leaseAlone
-	// machineGone rests on the machine itself, which an outage of the API server does not affect.
+	// machineGone means that the machine reads as off, or its port is silent. An outage of the API server causes neither.
 	machineGone
 )
 
-func (l *Leases) groundOf(name string, now time.Time) ground {
+// earlyEvidenceOf returns the evidence on which Confirm may declare a node failed before Kubernetes does.
+func (l *Leases) earlyEvidenceOf(name string, now time.Time) earlyEvidence {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	seen, p := l.seen[name], l.ports[name]
 	switch {
 	case seen.reportedAgain:
-		return noGround
+		return noEvidence
 	case l.seemsOff(name, now):
 		return machineGone
 	case !l.cfg.FailedByLease:
-		return noGround
+		return noEvidence
 	case seen.renewTime.IsZero(): // a kubelet that has only just registered has no Lease either
-		return noGround
+		return noEvidence
 	case l.isLateAndSilent(name, now) && now.Sub(p.missedSince) >= min(silentFor, l.cfg.Grace):
 		return machineGone
 	}
@@ -163,7 +172,7 @@ func (l *Leases) groundOf(name string, now time.Time) ground {
 	if probeIsUseless && !l.cfg.RequireSilence {
 		return leaseAlone
 	}
-	return noGround
+	return noEvidence
 }
 
 // LastReport is when the Ready condition was last written, by another machine's clock. It serves only to see a change.

@@ -66,15 +66,15 @@ type Leases struct {
 	overdue atomic.Pointer[[]string]
 
 	mu   sync.Mutex
-	seen map[string]sighting
+	seen map[string]observation
 	// sorted has the keys of seen, or is nil once they have changed.
 	sorted   []string
 	ports    map[string]port
 	evidence volume.NodeEvidence
-	// silent is as weigh returns it.
+	// silent has the nodes whose kubelet ports do not answer now, except those behind a firewall.
 	silent sets.Set[string]
-	// heardSince is as findHeardSince returns it.
-	heardSince time.Time
+	// oldestRenewal is the time since which every node that does not count as failing has renewed its Lease.
+	oldestRenewal time.Time
 	// While all nodes renew in time, only a probe can change the evidence. Until then evidenceStands is true, and no
 	// port is due before nextProbeAt.
 	evidenceStands bool
@@ -92,8 +92,8 @@ type failure struct {
 	early bool
 }
 
-// sighting is the latest renewTime of a Lease.
-type sighting struct {
+// observation is the latest renewTime of a Lease.
+type observation struct {
 	// renewTime is zero once the Lease has been deleted.
 	renewTime time.Time
 	// at is when it was first observed.
@@ -118,7 +118,7 @@ type sighting struct {
 // NewLeases knows no node yet. Its owner calls Sync for each change of a Lease and TrackShutdown for each of a Node,
 // calls FindOverdue periodically, and runs ProbeAPIServer and ProbePorts.
 func NewLeases(cfg Config) *Leases {
-	return &Leases{cfg: cfg, seen: map[string]sighting{}, ports: map[string]port{}, failed: map[string]failure{}, shutdowns: map[string]time.Time{}}
+	return &Leases{cfg: cfg, seen: map[string]observation{}, ports: map[string]port{}, failed: map[string]failure{}, shutdowns: map[string]time.Time{}}
 }
 
 // Sync records a node's cached Lease, and reports whether it was renewed.
@@ -165,7 +165,7 @@ func (l *Leases) sync(node string, now time.Time) (renewed bool) {
 		l.evidenceStands, l.nextProbeAt = false, time.Time{}
 	}
 	if renewed || !known {
-		seen = sighting{renewTime: renewTimeOf(lease), at: now, renewed: renewed, lateAfter: l.cfg.Grace}
+		seen = observation{renewTime: renewTimeOf(lease), at: now, renewed: renewed, lateAfter: l.cfg.Grace}
 	}
 	if seconds := lease.Spec.LeaseDurationSeconds; seconds != nil {
 		seen.grace = time.Duration(*seconds) * time.Second * 11 / 20
@@ -175,7 +175,7 @@ func (l *Leases) sync(node string, now time.Time) (renewed bool) {
 	return renewed
 }
 
-func (l *Leases) lastSeen(node string) (seen sighting, known bool) {
+func (l *Leases) lastSeen(node string) (seen observation, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	seen, known = l.seen[node]
@@ -188,18 +188,18 @@ func (l *Leases) Fresh(node string, now time.Time) bool {
 	return seen.renewed && now.Sub(seen.at) <= l.cfg.Grace
 }
 
-func (l *Leases) expired(node string, seen sighting, now time.Time) bool {
+func (l *Leases) expired(node string, seen observation, now time.Time) bool {
 	if !seen.isLate(now) && !seen.readsOff {
 		return false
 	}
 	return l.isPastGrace(seen, now) || l.isLateAndSilent(node, now) || l.seemsOff(node, now)
 }
 
-func (l *Leases) isPastGrace(seen sighting, now time.Time) bool {
+func (l *Leases) isPastGrace(seen observation, now time.Time) bool {
 	return now.Sub(seen.at) >= l.overdueAfter(seen)
 }
 
-func (l *Leases) overdueAfter(seen sighting) time.Duration { return max(l.cfg.Grace, seen.grace) }
+func (l *Leases) overdueAfter(seen observation) time.Duration { return max(l.cfg.Grace, seen.grace) }
 
 // isAtRest reports whether all nodes are seen to renew their Leases in time, and none shuts down or reads off.
 func (l *Leases) isAtRest(now time.Time) bool {
@@ -222,9 +222,9 @@ func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 	l.evidenceStands = atRest
 	l.forgetDeleted(now)
 	before := l.evidence
-	l.evidence, l.silent = l.weigh(now)
+	l.evidence, l.silent = l.evaluatePorts(now)
 	l.evidence.Alive, l.evidence.Rebooting = l.findSignsOfLife(now), l.findRebooting(now)
-	l.heardSince = l.findHeardSince(now)
+	l.oldestRenewal = l.findOldestRenewal(now)
 	var overdue []string
 	for node, seen := range l.seen {
 		if !l.expired(node, seen, now) {
@@ -249,7 +249,7 @@ func (l *Leases) Overdue() []string { return ptr.Deref(l.overdue.Load(), nil) }
 
 // SeemsDown reports whether the caches show a node to be down. Only Confirm makes it count as failed.
 func (l *Leases) SeemsDown(node *v1.Node, now time.Time) bool {
-	ground := l.groundOf(node.Name, now)
+	earlyEvidence := l.earlyEvidenceOf(node.Name, now)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	seen, known := l.seen[node.Name]
@@ -265,7 +265,7 @@ func (l *Leases) SeemsDown(node *v1.Node, now time.Time) bool {
 		seen.reportedAgain = seen.renewTime.Equal(f.renewTime)
 		l.seen[node.Name] = seen
 		return false
-	case failed && ground == noGround:
+	case failed && earlyEvidence == noEvidence:
 		return false
 	}
 	return l.expired(node.Name, seen, now)
@@ -297,14 +297,14 @@ func (l *Leases) markFailed(node string, f failure) {
 	l.failed[node] = f
 }
 
-// ClearFailure is for a node that is back, or gone with all its volumes.
+// ClearFailure forgets the failure of a node that is back, or that is gone with all its volumes.
 func (l *Leases) ClearFailure(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.failed, node)
 }
 
-// Alive reports whether neither the Lease nor kube-controller-manager doubts that the machine runs, Ready or not.
+// Alive reports whether neither the Lease nor kube-controller-manager suggests that the machine has stopped, Ready or not.
 func (s State) Alive() bool { return !s.GivenUp() && s.Heartbeat == LeaseRenewed }
 
 // LastHeartbeat returns a node's last sign of life, or zero. It is for display and never for a decision: until a

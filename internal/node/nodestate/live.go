@@ -25,10 +25,10 @@ var ErrNotYet = errors.New("the node does not count as failed yet")
 
 // CanFail reports whether Confirm may succeed for a node in this state.
 func (l *Leases) CanFail(name string, s State) bool {
-	return s.GivenUp() || l.groundOf(name, l.cfg.Clock.Now()) != noGround
+	return s.GivenUp() || l.earlyEvidenceOf(name, l.cfg.Clock.Now()) != noEvidence
 }
 
-// GivenUp reports whether Kubernetes itself no longer expects to hear from the node.
+// GivenUp reports whether Kubernetes itself no longer expects the node to report.
 func (s State) GivenUp() bool { return s.Deleted() || s.Unknown() }
 
 // Confirm marks a node as failed, or returns why not. It reads the Node and its Lease from the API server, because
@@ -39,7 +39,7 @@ func (l *Leases) Confirm(ctx context.Context, name string) (State, error) {
 	if l.cfg.FailedByLease {
 		grace = max(grace, last.grace)
 	}
-	gone := l.groundOf(name, l.cfg.Clock.Now()) == machineGone
+	gone := l.earlyEvidenceOf(name, l.cfg.Clock.Now()) == machineGone
 	if !gone && l.cfg.Clock.Since(last.at) < grace {
 		return State{}, fmt.Errorf("%w: its Lease has been watched for less than %v", ErrNotYet, grace)
 	}
@@ -100,7 +100,7 @@ func (l *Leases) ReadRenewed(ctx context.Context, node string) (bool, error) {
 // ReadStillFailed is ReadFailed, and false after an outage of the API server until the node has had time to renew
 // its Lease.
 func (l *Leases) ReadStillFailed(ctx context.Context, node string) (bool, error) {
-	gone := l.groundOf(node, l.cfg.Clock.Now()) == machineGone
+	gone := l.earlyEvidenceOf(node, l.cfg.Clock.Now()) == machineGone
 	if !gone && l.server.availableFor(l.cfg.Clock.Now()) < min(RenewedWithin, l.cfg.Grace) {
 		return false, nil
 	}

@@ -28,14 +28,14 @@ func (l *Leases) awaitsOthers(name string, now time.Time) bool {
 
 // othersAreKnown reports whether each node counts against the limits, or has renewed since this one missed a renewal.
 // No renewal counts as missed while the API server is not available.
-func (l *Leases) othersAreKnown(seen sighting, now time.Time) bool {
+func (l *Leases) othersAreKnown(seen observation, now time.Time) bool {
 	availableSince := now.Add(-l.server.availableFor(now))
 	missedAt := slices.MaxFunc([]time.Time{seen.at, availableSince}, time.Time.Compare).Add(seen.lateAfter)
-	return !l.heardSince.Before(missedAt)
+	return !l.oldestRenewal.Before(missedAt)
 }
 
-// findHeardSince returns the oldest renewal among the nodes that the limits do not count, or now.
-func (l *Leases) findHeardSince(now time.Time) time.Time {
+// findOldestRenewal returns the oldest renewal among the nodes that the limits do not count, or now.
+func (l *Leases) findOldestRenewal(now time.Time) time.Time {
 	oldest := now
 	for name, seen := range l.seen {
 		if seen.at.Before(oldest) && !l.expired(name, seen, now) && !Reported(l.node(name)).GivenUp() {

@@ -99,7 +99,7 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 }
 
 // whileRecent returns an interval while the Lease has been late for a short time, and idleInterval after that.
-func (l *Leases) whileRecent(seen sighting, interval time.Duration, now time.Time) time.Duration {
+func (l *Leases) whileRecent(seen observation, interval time.Duration, now time.Time) time.Duration {
 	if now.Sub(seen.at) < recentFor+l.cfg.ReconnectTimeout {
 		return interval
 	}

@@ -18,7 +18,7 @@ func TestFilteredNodeIsProbedAgainWithBackoff(t *testing.T) {
 		{time.Hour, 10 * time.Minute, true},
 	} {
 		l, probedAt := NewLeases(Config{}), now.Add(-c.probedAgo)
-		l.seen["n"] = sighting{at: now, renewed: true, lateAfter: time.Minute}
+		l.seen["n"] = observation{at: now, renewed: true, lateAfter: time.Minute}
 		l.ports["n"] = port{probedAt: probedAt, missedSince: probedAt.Add(-c.missedFor)}
 		if due := len(l.findDuePorts(now)) > 0; due != c.due {
 			t.Errorf("%+v: due is %v", c, due)
@@ -34,7 +34,7 @@ func BenchmarkSecondAtRest(b *testing.B) {
 			l := NewLeases(Config{})
 			for i := range 5000 {
 				node := fmt.Sprint("node-", i)
-				l.seen[node] = sighting{renewTime: now, at: now, renewed: true, lateAfter: time.Minute}
+				l.seen[node] = observation{renewTime: now, at: now, renewed: true, lateAfter: time.Minute}
 				l.ports[node] = port{probedAt: now, missedSince: missedSince}
 			}
 			for b.Loop() {

@@ -39,7 +39,7 @@ type State struct {
 	Off string
 	// OffTaint is the key of a taint that declares the machine off, whether it is trusted or not.
 	OffTaint string
-	// ReadsOff is true if a proven power device reads the machine as off. That lifts the limits, and is no proof.
+	// ReadsOff is true if a proven power device reads the machine as off. That lifts the limits, but the fence must still verify it.
 	ReadsOff bool
 	// ShowsLife is true if the Lease is late, and the kubelet answers or its port refuses connections.
 	ShowsLife bool

@@ -16,7 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// addonsLease is that of the controller of kubernetes-csi-addons.
+// addonsLease names the Lease by which the controller of kubernetes-csi-addons elects its leader.
 const addonsLease = "e8cd140a.openshift.io"
 
 // checkNetworkFence checks the way of a NetworkFence: the controller of csi-addons calls the leader of its sidecars.

@@ -155,7 +155,8 @@ func isDNS(pod *v1.Pod) bool {
 	return pod.Namespace == metav1.NamespaceSystem && slices.Contains([]string{"kube-dns", "coredns"}, pod.Labels["k8s-app"])
 }
 
-// checkDNS only warns, since it is not known whether the driver resolves names.
+// checkDNS warns if all ready DNS pods are on one node. It changes no forecast, since it is not known whether the
+// driver resolves names.
 func (c *check) checkDNS() {
 	node := c.readyAmong(filter(c.allPods, isDNS)).onlyNode()
 	if node != "" {

@@ -30,7 +30,7 @@ func (c *check) detectionRequests(node string) []request {
 	return requests
 }
 
-// nodeRequests are those of every move off a node.
+// nodeRequests returns the API requests that every move off a node needs.
 func (c *check) nodeRequests(node string) []request {
 	return append(c.detectionRequests(node), request{admissionv1.Update, "", "nodes", nil, c.nodeLabels(node)})
 }

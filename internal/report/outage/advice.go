@@ -27,7 +27,8 @@ func (t *Tracker) Subjects() func(node string) move.Subject {
 	}
 }
 
-// subjectOf also serves a node that has no record yet. Only the record knows what a node has reported of its mounts.
+// subjectOf returns the facts about a node that choose the wording of a remedy. record is zero if failover has no plan
+// for the node yet. Only that record has what the node has reported of its mounts.
 func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane.Roles) move.Subject {
 	s := move.Subject{Node: name, Sidecar: !t.cfg.Drivers.IsCluster(), SharedDisk: record.Subject.SharedDisk || t.sharedDiskOn(name)}
 	node, err := t.nodes.Get(name)

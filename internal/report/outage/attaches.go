@@ -40,7 +40,7 @@ func (a *attaches) forgetBefore(limit time.Time) {
 	}
 }
 
-// attachmentOf returns nil if a volume has none on the node.
+// attachmentOf returns the VolumeAttachment of a PersistentVolume on a node, or nil.
 func (t *Tracker) attachmentOf(pv, node string) *storagev1.VolumeAttachment {
 	for _, va := range t.attachmentsOn(node) {
 		if ptr.Deref(va.Spec.Source.PersistentVolumeName, "") == pv {

@@ -8,15 +8,22 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// The row of its reason says when an outage is blocked. It then pages, unless nothing has failed or it will end by itself.
+// This file decides what status and the alerts show for a pod that is down. It never influences the move.
+//
+// Each reason for a wait has a row in the table of package move, which says how long the wait is normal. Until then,
+// status shows the next step. After that the outage is blocked, and status shows a remedy. A blocked outage pages, with
+// two exceptions:
+//   - Nothing has failed, and the pod's own spec may be at fault. That never pages.
+//   - The outage is expected to end without a person. That pages after 10 minutes.
 
 const (
-	// blockedAfter is how long after a failure its fence is late. That leaves time for a scrape within two minutes.
-	blockedAfter = 90 * time.Second
-	// excusedFor is the time that a fence gets after a delay, and a call to succeed after an error.
-	excusedFor = 30 * time.Second
-	// endsWithin bounds an outage whose steps each end in time, and then give way to the next.
-	endsWithin = 3 * time.Minute
+	// fenceDueAfter is how long after a failure its fence counts as late. Prometheus can then still alert within two
+	// minutes.
+	fenceDueAfter = 90 * time.Second
+	// retryTime is how long a fence may take after another wait has ended, and how long a call may go on failing.
+	retryTime = 30 * time.Second
+	// moveDueAfter is how long after a failure the whole move counts as late, even if each of its steps is on time.
+	moveDueAfter = 3 * time.Minute
 	// confirmedWithin is how long after a node's last heartbeat its failure is confirmed, with Kubernetes' defaults.
 	confirmedWithin = 55 * time.Second
 )
@@ -33,7 +40,7 @@ var nextSteps = map[status.Step]string{
 	status.Starting:  "the pod starts",
 }
 
-// describe also updates the outage's wait.
+// describe returns the outage as status shows it. It also updates the wait and the timers in o, for the next check.
 func (o *outage) describe(e explanation, subject move.Subject, now time.Time) status.Outage {
 	out := status.Outage{
 		Namespace: o.pod.Namespace, Name: o.pod.Name, Claims: claimNames(o.pod), Node: o.node, Failure: o.kind, Since: o.since,
@@ -42,17 +49,17 @@ func (o *outage) describe(e explanation, subject move.Subject, now time.Time) st
 	w := nextWait(o, out, e.why.Until, now)
 	w.Since = cmp.Or(e.since, w.Since)
 	if o.kind == status.Stuck && e.step == status.Starting {
-		w.Deadline = o.since.Add(endsWithin) // nothing is known to have failed, and a platform may be slow
+		w.Deadline = o.since.Add(moveDueAfter) // nothing is known to have failed, and a platform may be slow
 	}
 	o.wait = Complete(w, subject)
 	pages := e.why.Reason.Row().Pages
 	if pages != move.WithLateFence {
-		o.excusedAt = now
+		o.fenceTimerFrom = now
 	}
 	notBegun := e.step == status.Waiting || e.step == status.Refused
 	expected := notBegun && e.EndsByItself
-	if pages == move.AtDeadline || pages == move.AfterLimit || expected || o.patientAt.IsZero() {
-		o.patientAt = now
+	if pages == move.AtDeadline || pages == move.AfterLimit || expected || o.moveTimerFrom.IsZero() {
+		o.moveTimerFrom = now
 	}
 	deadline := o.blockedAt(e)
 	isLong := now.Sub(o.since) >= move.LongOutage
@@ -86,7 +93,7 @@ func (o *outage) describe(e explanation, subject move.Subject, now time.Time) st
 func (o *outage) blockedAt(e explanation) time.Time {
 	at := o.wait.Deadline
 	if e.lastError != "" {
-		at = move.Earlier(at, o.wait.Since.Add(excusedFor))
+		at = move.Earlier(at, o.wait.Since.Add(retryTime))
 	}
 	switch row := e.why.Reason.Row(); row.Pages {
 	case move.Never:
@@ -99,17 +106,17 @@ func (o *outage) blockedAt(e explanation) time.Time {
 		hasNoEnd := row.Deadline.Then != "" && e.why.Until.IsZero()
 		failsAgain := o.relapsed && !move.IsReady(o.pod)
 		if hasNoEnd || failsAgain {
-			return o.since.Add(blockedAfter)
+			return o.since.Add(fenceDueAfter)
 		}
 		return at
 	case move.WithLateFence:
-		at = move.Earlier(at, move.Latest(o.since.Add(blockedAfter), o.excusedAt.Add(excusedFor), e.fencedAt.Add(move.StepFencing.Deadline().After)))
+		at = move.Earlier(at, move.Latest(o.since.Add(fenceDueAfter), o.fenceTimerFrom.Add(retryTime), e.fencedAt.Add(move.StepFencing.Deadline().After)))
 	case move.WithLateMove:
 		if e.uncertain {
-			at = move.Earlier(at, move.Latest(o.since.Add(endsWithin), o.patientAt.Add(excusedFor)))
+			at = move.Earlier(at, move.Latest(o.since.Add(moveDueAfter), o.moveTimerFrom.Add(retryTime)))
 		}
 	}
-	return move.Earlier(at, move.Latest(o.since.Add(endsWithin), o.patientAt.Add(blockedAfter)))
+	return move.Earlier(at, move.Latest(o.since.Add(moveDueAfter), o.moveTimerFrom.Add(fenceDueAfter)))
 }
 
 // expectsProgress is false where nothing is known to end the outage, although it is too young to be blocked.

@@ -55,7 +55,7 @@ func (e explanation) because(reason move.Reason, detail string) explanation {
 type activity struct {
 	moves  []move.Progress
 	fences []status.Wait
-	// switchesOff is true while the machine fence has its turn, after which Kubernetes deletes all the node's pods.
+	// switchesOff is true once the escalation has reached the machine fence, after which Kubernetes deletes all the node's pods.
 	switchesOff bool
 	// reboots is true while a node that has announced a shutdown has time to boot.
 	reboots bool
@@ -69,7 +69,7 @@ func groupBy[T any](items []T, key func(T) string) map[string][]T {
 	return groups
 }
 
-// explainAll also updates the wait of each outage.
+// explainAll returns the outages as status shows them. It also updates the wait of each one in found.
 func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) {
 	if len(found) == 0 {
 		return nil
@@ -174,7 +174,7 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 		return explanation{step: status.Starting, why: t.explainNoSuccessor(o.pod)}
 	case o.pod.Spec.NodeName == o.node && !o.stayed && !slices.ContainsFunc(t.reader.VolumesOf(o.pod), t.isOurs):
 		return explanation{step: status.Refused, why: move.Finding{
-			Reason: move.NotWatched, Until: o.since.Add(blockedAfter), Detail: move.Join(", and ", o.detail, "the pod has no CSI volume, so ha-sidecar does not move it"),
+			Reason: move.NotWatched, Until: o.since.Add(fenceDueAfter), Detail: move.Join(", and ", o.detail, "the pod has no CSI volume, so ha-sidecar does not move it"),
 		}}
 	case !isActive(o.pod):
 		return t.explainStop(o)
@@ -189,7 +189,7 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 	case o.stayed:
 		return starting.because(move.StepStarting, "the failure on node "+o.node+" has ended, but the pod is not Ready again yet")
 	case !o.isSuccessor:
-		return explanation{step: status.Detecting, why: move.Finding{Reason: t.undetected, Detail: o.detail, Until: o.since.Add(blockedAfter)}}
+		return explanation{step: status.Detecting, why: move.Finding{Reason: t.undetected, Detail: o.detail, Until: o.since.Add(fenceDueAfter)}}
 	case o.pod.Spec.NodeName == "":
 		return t.explainUnscheduled(o)
 	}
@@ -205,7 +205,7 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 	return e
 }
 
-// explainUnscheduled gives an autoscaler the time to add a node.
+// explainUnscheduled explains a successor that has no node. It gets more time if an autoscaler may add one.
 func (t *Tracker) explainUnscheduled(o *outage) explanation {
 	e, reason := explanation{step: status.Starting, since: o.pod.CreationTimestamp.Time}, move.Unscheduled
 	if node, err := t.nodes.Get(o.node); err == nil && catalog.GroupOf(node).Name != "" {

@@ -41,7 +41,7 @@ func (t *Tracker) find() map[string]outage {
 		if earlier.kind == status.Stuck && o.before == status.PodScheduled {
 			earlier = outage{} // its wait so far had nothing to do with this failure
 		}
-		o.since, o.wait, o.excusedAt, o.patientAt = move.Earlier(o.since, earlier.since), earlier.wait, earlier.excusedAt, earlier.patientAt
+		o.since, o.wait, o.fenceTimerFrom, o.moveTimerFrom = move.Earlier(o.since, earlier.since), earlier.wait, earlier.fenceTimerFrom, earlier.moveTimerFrom
 		if o.before == "" || earlier.before == status.PodReady { // a successor that is hit before it is Ready does not lower the bar
 			o.before = earlier.before
 		}
@@ -95,7 +95,8 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 	return hit, waiting
 }
 
-// notReadySinceReturn needs no memory of the failure, which a new leader lacks.
+// notReadySinceReturn returns the pods that have not become Ready again since their node came back. It reads only the
+// objects, because a new leader has no memory of the failure.
 func (t *Tracker) notReadySinceReturn() (waiting []outage) {
 	for _, pod := range t.unreadyPods(troubled) {
 		since := move.ReadyChangedAt(pod)

@@ -61,7 +61,8 @@ func (t *Tracker) MovedLastHour() (n int) {
 	return n
 }
 
-// openRecords leaves out the old records of versions that never completed theirs.
+// openRecords returns the records of moves whose recovery is not recorded yet. It leaves out the old records of
+// versions that never recorded one.
 func (t *Tracker) openRecords() map[*v1.PersistentVolume]status.PastMove {
 	open := map[*v1.PersistentVolume]status.PastMove{}
 	for _, pv := range t.recorded(openRecord) {

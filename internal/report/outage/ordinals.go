@@ -37,7 +37,7 @@ func AwaitLowerOrdinal(namespace, lower string) move.Finding {
 	}
 }
 
-// explainNoSuccessor is for a pod that is gone.
+// explainNoSuccessor explains why a pod that is gone has not been recreated.
 func (t *Tracker) explainNoSuccessor(pod *v1.Pod) move.Finding {
 	if lower := t.LowerOrdinalDown(pod); lower != "" {
 		return AwaitLowerOrdinal(pod.Namespace, lower)

@@ -40,7 +40,8 @@ func (t *Tracker) needsSuccessor(o outage) bool {
 	return t.seemsWanted(o)
 }
 
-// seemsWanted judges by the pod and its claims, for a controller that is not cached.
+// seemsWanted reports whether a controller that is not cached seems to want a successor. It can only go by the pod and
+// its claims.
 func (t *Tracker) seemsWanted(o outage) bool {
 	isDeleted := func(claim *v1.PersistentVolumeClaim) bool { return claim.DeletionTimestamp != nil }
 	switch {

@@ -125,10 +125,11 @@ type outage struct {
 	// wantedAt is when the pod was last seen. It is zero if the pod had ended before the outage was found.
 	wantedAt time.Time
 	wait     status.Wait
-	// excusedAt is when the move last had a reason to take long.
-	excusedAt time.Time
-	// patientAt is when it last had a wait that may take long, or else when this leader found it.
-	patientAt time.Time
+	// fenceTimerFrom is when the pod last waited for something other than its fence. The fence gets retryTime from then.
+	fenceTimerFrom time.Time
+	// moveTimerFrom is when the pod last had a wait that is expected to be long, or else when this leader found the
+	// outage. The remaining steps get fenceDueAfter from then.
+	moveTimerFrom time.Time
 }
 
 func (o *outage) isActive() bool { return !o.gone && isActive(o.pod) }

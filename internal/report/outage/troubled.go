@@ -89,7 +89,7 @@ func (t *Tracker) noteIfMissing(node string) {
 	}
 }
 
-// missingNodes also forgets the names that are no longer missing.
+// missingNodes returns the names of the deleted Nodes that still have pods or attachments, and forgets all others.
 func (t *Tracker) missingNodes() sets.Set[string] {
 	t.missing.mu.Lock()
 	defer t.missing.mu.Unlock()

@@ -18,7 +18,8 @@ type Denial struct {
 	stops []status.Way
 }
 
-// waysThatNeed is for the rights of a need that moves have. It lists the exceptions, so that a new right counts.
+// waysThatNeed returns the ways of moving a pod that fail without a right. It lists only the exceptions, so that a new
+// right counts as needed.
 func waysThatNeed(r Right) []status.Way {
 	switch r.Resource {
 	case "events", "nodes/status", "statefulsets.apps":

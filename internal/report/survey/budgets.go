@@ -27,7 +27,8 @@ type budget struct {
 // budgetKey is a namespace, and a label that all pods of a budget have, if there is one.
 type budgetKey struct{ namespace, key, value string }
 
-// budgetIndex spares each pod the comparison with all budgets of its namespace.
+// budgetIndex finds the PodDisruptionBudgets that may select a pod, without a comparison with all those of its
+// namespace.
 type budgetIndex map[budgetKey][]*budget
 
 func (s *Surveyor) listBudgets() budgetIndex {

@@ -127,7 +127,7 @@ func withdrawPromises(outages []status.Outage, pods []status.Pod) {
 	}
 }
 
-// count leaves out the pods of other installations.
+// count sums up how well the pods are protected. It leaves out the pods of other installations.
 func (s *Surveyor) count(pods []status.Pod) (protection status.Protection) {
 	for i := range pods {
 		if p := &pods[i]; s.watches(p) {

@@ -196,10 +196,10 @@ func (s *Surveyor) heldNodes() []*v1.Node {
 	return slices.DeleteFunc(list[v1.Node](s.nodes), func(node *v1.Node) bool { return !s.isHeld(node) })
 }
 
-// explainHold is for a hold that no controller has reconciled, so that only its record is known.
+// explainHold explains a hold from its record alone, for a node that no controller has reconciled.
 func explainHold(h hold.Hold) string {
 	for i, v := range h.Record.Volumes {
-		h.Record.Volumes[i].Handle = cmp.Or(v.Handle, "unknown") // an old record may lack it, which does not make the node clean
+		h.Record.Volumes[i].Handle = cmp.Or(v.Handle, "unknown") // an old record may lack it, and the node may still have that mount
 	}
 	return h.Explain(hold.Evidence{Recovered: func(volume.Handle, string) bool { return false }}).Message(move.Subject{})
 }

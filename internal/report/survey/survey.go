@@ -91,7 +91,7 @@ type Config struct {
 	// OverridesBudgets is --override-pdb.
 	OverridesBudgets bool
 
-	// LowerOrdinalDown is that of outage.Tracker.
+	// LowerOrdinalDown names the pod that keeps a StatefulSet from recreating this one, or returns "".
 	LowerOrdinalDown func(*v1.Pod) string
 	// Informers is started by the caller, and StatefulSets by failover. Run starts Budgets.
 	Informers             informers.SharedInformerFactory
