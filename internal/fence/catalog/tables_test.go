@@ -2,14 +2,13 @@ package catalog
 
 import (
 	"cmp"
-	"errors"
 	"flag"
 	"os"
 	"strings"
 	"testing"
 )
 
-var rewrite = flag.Bool("rewrite", false, "rewrite the tables in the manual")
+var rewrite = flag.Bool("rewrite", false, "rewrite the table of drivers in the manual")
 
 func row(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
 
@@ -44,7 +43,7 @@ func (d Driver) afterPulledCord() string {
 	case d.OwnFailover != "":
 		return "Left to " + d.OwnFailover + ", so **keep that on**."
 	case d.fenceName() == "":
-		return "**Pods stay**, unless you run [Self Node Remediation](docs/setup/self-node-remediation.md)."
+		return "**Pods stay**, unless you run [Self Node Remediation](self-node-remediation.md)."
 	}
 	return "Pods move by " + d.fenceName() + "."
 }
@@ -62,28 +61,41 @@ func (d Driver) cautions() (list []string) {
 	return list
 }
 
-func TestTablesOfTheManualAreMadeFromTheCatalog(t *testing.T) {
-	outcomes := head("Storage", "The node hangs, or is cut off", "The cord of the server, or of the VM's host, is pulled", "What has run")
-	fences := head("Driver", "Fence", "The driver", "Mind")
-	for _, d := range Drivers {
-		outcomes += row(d.Title, d.afterHang(), d.afterPulledCord(), cmp.Or(d.Run, "only read"))
-		fences += row(d.Title, cmp.Or(d.fenceName(), "`none`"), d.Unpublish, strings.Join(d.cautions(), ", "))
+func (d Driver) whatHasRun() string {
+	if strings.HasPrefix(d.Run, "its ") {
+		return "only " + d.Run
 	}
-	for path, table := range map[string]string{"../../../README.md": outcomes, "../../../docs/setup/choose-a-fence.md": fences} {
-		const marker = "<!-- make generate writes this table from internal/fence/catalog. -->\n\n"
-		page, err := os.ReadFile(path)
-		before, rest, found := strings.Cut(string(page), marker)
-		if !found {
-			t.Fatalf("%s has no place for its table: %v", path, err)
+	return cmp.Or(d.Run, "untested")
+}
+
+func (d Driver) notes() string {
+	text := "The driver " + d.Unpublish + "."
+	if cautions := d.cautions(); len(cautions) > 0 {
+		text += " Read about " + strings.Join(cautions, " and ") + "."
+	}
+	return text
+}
+
+func TestTableOfDriversIsMadeFromTheCatalog(t *testing.T) {
+	const (
+		path   = "../../../docs/setup/choose-a-fence.md"
+		marker = "<!-- make generate writes this table from internal/fence/catalog. -->\n\n"
+	)
+	table := head("Storage", "Fence", "The node hangs, or is cut off", "The cord of the server, or of the VM's host, is pulled", "What has run", "Notes")
+	for _, d := range Drivers {
+		table += row(d.Title, cmp.Or(d.fenceName(), "none"), d.afterHang(), d.afterPulledCord(), d.whatHasRun(), d.notes())
+	}
+	page, err := os.ReadFile(path)
+	before, rest, found := strings.Cut(string(page), marker)
+	if !found {
+		t.Fatalf("%s has no place for its table: %v", path, err)
+	}
+	_, after, _ := strings.Cut(rest, "\n\n")
+	if want := before + marker + table + "\n" + after; *rewrite {
+		if err := os.WriteFile(path, []byte(want), 0o600); err != nil {
+			t.Fatal(err)
 		}
-		_, after, _ := strings.Cut(rest, "\n\n")
-		if want := before + marker + table + "\n" + after; *rewrite {
-			err = os.WriteFile(path, []byte(want), 0o600)
-		} else if string(page) != want {
-			err = errors.New("its table is out of date; run make generate")
-		}
-		if err != nil {
-			t.Errorf("%s: %v", path, err)
-		}
+	} else if string(page) != want {
+		t.Errorf("the table in %s is out of date; run make generate", path)
 	}
 }
