@@ -114,7 +114,7 @@ nodeMonitor:
   nodeSelector: {kubernetes.io/os: linux}
   tolerations: [{operator: Exists}]
 
-# For the Prometheus Operator and Grafana: see docs/operate/alerts.md.
+# For the Prometheus Operator and Grafana: see docs/troubleshooting.md#set-up-the-alerts.
 monitoring:
   podMonitor:
     # -- Create a PodMonitor. Needs the Prometheus Operator's CRDs.

@@ -16,7 +16,7 @@ import (
 const ownURL = "https://github.com/ha-sidecar/ha-sidecar/blob/main/"
 
 var (
-	link        = regexp.MustCompile(`\]\(([^)]*)\)`)
+	link        = regexp.MustCompile(`\]\(([^)]*?)(?: "[^"]*")?\)`)
 	reference   = regexp.MustCompile(`\]\[([^\]]+)\]`)
 	codeBlock   = regexp.MustCompile("(?s)```.*?```")
 	heading     = regexp.MustCompile(`(?m)^#+ (.*)$`)

@@ -28,7 +28,6 @@ var (
 	pluginCommand = regexp.MustCompile(`(?m)^ *kubectl ha-sidecar ([^#|&>\n]+)`)
 	forDevelopers = regexp.MustCompile(`^(adr|development)/`)
 	modeLine      = regexp.MustCompile("^# .*\n\n\\*For (`ha-sidecar cluster`|the sidecar|`ha-sidecar cluster` and the sidecar)\\.\\*\n")
-	timerLink     = regexp.MustCompile(`\[([^\]]+)\]\([a-z./]*timers\.md\)`)
 )
 
 // manual returns the repository's root, and the pages for users by their paths.
@@ -37,9 +36,9 @@ func manual(t *testing.T) (string, map[string]string) {
 	root, err := rig.Root()
 	rig.Must(t, err)
 	all := pages(t, root)
-	maps.DeleteFunc(all, func(path, text string) bool {
+	maps.DeleteFunc(all, func(path, _ string) bool {
 		name, inDocs := strings.CutPrefix(path, docsDir(root))
-		return !inDocs || forDevelopers.MatchString(name) || strings.HasPrefix(text, forwardingTitle)
+		return !inDocs || forDevelopers.MatchString(name)
 	})
 	return root, all
 }
@@ -70,32 +69,11 @@ func TestEachPageNamesItsMode(t *testing.T) {
 	}
 }
 
-func TestTimersNamedAreInTheTable(t *testing.T) {
-	root, all := manual(t)
-	table := all[docsDir(root)+"reference/timers.md"]
-	delete(all, docsDir(root)+"README.md")
-	hasRow := func(name string) bool { return strings.Contains(table, "\n| "+name+" |") }
-	seen := 0
-	for path, text := range all {
-		for _, m := range timerLink.FindAllStringSubmatch(text, -1) {
-			seen++
-			name, singular := m[1], strings.TrimSuffix(m[1], "s")
-			if !hasRow(name) && !hasRow(singular) {
-				t.Errorf("%s: docs/reference/timers.md has no timer %q", path, name)
-			}
-		}
-	}
-	if seen < 20 {
-		t.Errorf("only %d timers are named", seen)
-	}
-}
-
-func TestOnlyTheUpgradePageHasHistory(t *testing.T) {
-	root, all := manual(t)
-	delete(all, filepath.Join(root, "docs", "operate", "upgrade.md"))
+func TestManualHasNoHistory(t *testing.T) {
+	_, all := manual(t)
 	for path, text := range all {
 		if found := history.FindString(text); found != "" {
-			t.Errorf("%s cites %s: state the fact in place, or move it to docs/operate/upgrade.md", path, found)
+			t.Errorf("%s cites %s: state the fact in place", path, found)
 		}
 	}
 }

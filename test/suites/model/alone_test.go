@@ -103,7 +103,7 @@ func (w *world) setFinalizers(name string, finalizers ...string) {
 	}
 }
 
-// costs are the rows of docs/concepts/costs.md. Each reports whether it keeps a pod down now.
+// costs are the rows of docs/concepts/limits.md#what-it-can-cost-you. Each reports whether it keeps a pod down now.
 var costs = map[string]func(w *world, pod string) bool{
 	"the storage's API fails once the pod has lost its volume or its machine": func(w *world, name string) bool {
 		backsOff := w.attachments[name] != nil && w.attachments[name].Status.DetachError != nil
