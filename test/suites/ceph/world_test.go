@@ -94,7 +94,7 @@ func newWorld(ctx context.Context, t *testing.T, patches ...string) *world {
 	return w
 }
 
-// followGuide takes the steps of docs/guide.md for Rook.
+// followGuide takes the steps of docs/setup/ceph.md for Rook.
 func (w *world) followGuide(ctx context.Context) {
 	dir := w.t.TempDir()
 	values := filepath.Join(dir, "values.yaml")
