@@ -82,10 +82,12 @@ func (n *nodePlan) scopeOf(pvs []*v1.PersistentVolume) (widest volume.FenceScope
 
 // planMove returns the move that takes a failing volume and its pods off their node.
 //
-// The machine fence replaces the storage fence if that cannot be used, or if the volume belongs to a driver with its
-// own ha-sidecar. It is planned in addition, as the move's next stage, in these cases:
+// The machine fence replaces the storage fence if that cannot be used. It is also this process's only fence for a
+// driver with its own ha-sidecar, whose storage fence checkMachineIsNext waits for. It is planned in addition, as the
+// move's next stage, in these cases:
 //   - The storage fence has not answered within its timeout.
-//   - The machine's power will only be read, because the node is cordoned, is rebooting or reads as off already.
+//   - The node is cordoned, is rebooting or reads as off. The machine fence then switches nothing, and only asks
+//     whether the machine is off. That is harmless, so it need not wait.
 //   - The storage fence cannot move all pods of the volume.
 //
 // Escalating never cancels the storage fence.
@@ -145,8 +147,8 @@ func (m *plannedMove) deciding(pod *v1.Pod) *plannedMove {
 	return m
 }
 
-// lacksFence reports whether a finding means that the volume has no storage fence at all, as opposed to one that
-// refuses. The user then learns more from the findings of the machine fence.
+// lacksFence reports whether a finding means that the volume has no storage fence at all. A fence that exists and
+// declines the volume can give the same reason, but sets ByFence.
 func lacksFence(why move.Finding) bool {
 	noFence := why.Reason == move.NoFence || why.Reason == move.AttachNotRequired
 	return noFence && !why.ByFence
