@@ -17,6 +17,7 @@ K8S ?= $(if $(MICROMAMBA),1.34.3,$(NEWEST_K8S))
 CONDA_HELM := 4.2.0
 ACTIONLINT := 1.7.12
 SYFT := 1.44.0
+COSIGN := 3.0.4
 MOTO := 5.1.22
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
@@ -105,7 +106,13 @@ $(BIN)/syft:
 
 $(BIN)/moto_server:
 	@$(call conda,moto=$(MOTO))
+
+$(BIN)/cosign:
+	@$(call conda,cosign=$(COSIGN))
 else
+$(BIN)/cosign:
+	@program=$$(command -v cosign) || { echo "signing needs cosign $(COSIGN) or micromamba on the PATH"; exit 1; }; mkdir -p $(BIN) && ln -sf "$$program" $@
+
 $(BIN)/moto_server:
 	@program=$$(command -v moto_server) || { echo "the agents' tests need moto_server $(MOTO) or micromamba on the PATH"; exit 1; }; mkdir -p $(BIN) && ln -sf "$$program" $@
 
@@ -364,4 +371,13 @@ image-agents: ## The same with Debian's fence agents, for the power fence; also 
 .PHONY: dist
 dist: $(BIN)/helm $(BIN)/syft ## Build a release into bin/dist, and publish nothing; VERSION=v1.2.3 (Linux, buildah, qemu-user-static, zip)
 	@rm -rf $(BIN)/dist
-	@GO=$(GO) VERSION='$(VERSION)' ./hack/release.sh chart plugin image agents checksums
+	@GO=$(GO) VERSION='$(VERSION)' ./hack/release.sh chart manifests plugin image agents checksums
+
+# Debian's package is only unpacked, so that no server starts.
+$(BIN)/docker-registry:
+	@mkdir -p $(BIN) && rm -rf $@.debian
+	@./hack/debian.sh $@.debian docker-registry && mv $@.debian/usr/bin/docker-registry $@ && rm -rf $@.debian
+
+.PHONY: test-release
+test-release: $(BIN)/helm $(BIN)/cosign $(BIN)/docker-registry ## Push and sign a small release with a local key, and verify it, in a network namespace without a route out (root, Debian, buildah)
+	@./hack/test-release.sh

@@ -1,8 +1,12 @@
 #!/usr/bin/env bash
 # release.sh STEP...: makes the release VERSION, vX.Y.Z, of the GitHub repository REPOSITORY, owner/name.
 #   chart, plugin, image, agents   write their files into bin/dist; the images stay in buildah's store
+#   manifests                      renders the packaged chart into plain manifests there
 #   checksums                      lists those files in bin/dist/checksums.txt
-#   push                           pushes the images and the chart to REGISTRY, by default GitHub's for the owner
+#   sign                           signs that list, and with it every file
+#   push                           pushes the images and the chart to REGISTRY, by default GitHub's for the owner, and signs them
+# cosign signs with the workflow's identity, and records that in Sigstore's public log. With SIGNING_KEY, it signs
+# with that key and does not contact Sigstore. DIST replaces bin/dist with another absolute path.
 # PLUGIN_PLATFORMS and IMAGE_PLATFORMS build a part.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -15,10 +19,12 @@ repository=${REPOSITORY:-ha-sidecar/ha-sidecar}
 home=https://github.com/$repository
 # The name of an image has no capitals.
 registry=${REGISTRY:-ghcr.io/$(tr '[:upper:]' '[:lower:]' <<<"${repository%/*}")}
-dist=$PWD/bin/dist
+dist=${DIST:-$PWD/bin/dist}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$dist"
+signing=(--yes)
+[ -z "${SIGNING_KEY:-}" ] || signing+=(--key "$SIGNING_KEY" --use-signing-config=false --tlog-upload=false)
 
 # sbom SOURCE NAME lists what is in a program or an image.
 sbom() {
@@ -64,6 +70,22 @@ chart() {
   grep -F "$registry/ha-sidecar:$number" "$work/rendered" || { echo "the packaged chart does not use the release's image" >&2; exit 1; }
 }
 
+# manifest FILE VALUES RELEASE NAMESPACE renders the packaged chart with a values file of deploy/kubernetes.
+manifest() {
+  {
+    echo "# ha-sidecar $VERSION for the namespace $4, rendered with $home/blob/$VERSION/deploy/kubernetes/$2"
+    bin/helm template "$3" "$dist/ha-sidecar-$number.tgz" --namespace "$4" --values "deploy/kubernetes/$2" \
+      --set "sidecar.image.repository=$registry/ha-sidecar"
+  } >"$dist/$1"
+}
+
+# The name ha-sidecar.yaml belongs to the plugin's manifest for krew.
+manifests() {
+  manifest ha-sidecar-cluster.yaml example-cluster-values.yaml ha-sidecar ha-sidecar
+  manifest ha-sidecar-example-sidecar.yaml example-values.yaml csi csi-example
+  manifest ha-sidecar-example-node.yaml example-node-values.yaml csi csi-example
+}
+
 # image TARGET NAME builds a target of the Dockerfile for each platform, and lists the results under NAME.
 image() {
   local list=$registry/$2:$number platform one container
@@ -86,22 +108,31 @@ image() {
   done
 }
 
+# push signs the digests that it has pushed, because a tag could move in between.
+push() {
+  local name digest
+  for name in ha-sidecar ha-sidecar-agents; do
+    buildah manifest push --all --digestfile "$work/digest" "$registry/$name:$number" "docker://$registry/$name:$number"
+    bin/cosign sign "${signing[@]}" --recursive "$registry/$name@$(<"$work/digest")"
+  done
+  # The chart is last, so that it never names an image that is missing.
+  bin/helm push "$dist/ha-sidecar-$number.tgz" "oci://$registry/charts" 2>&1 | tee "$work/pushed"
+  digest=$(awk '$1 == "Digest:" {print $2}' "$work/pushed")
+  bin/cosign sign "${signing[@]}" "$registry/charts/ha-sidecar@$digest"
+}
+
 for step in "$@"; do
   case $step in
   plugin) plugin ;;
   chart) chart ;;
+  manifests) manifests ;;
   image) image ha-sidecar ha-sidecar ;;
   agents) image agents ha-sidecar-agents ;;
-  checksums) (cd "$dist" && rm -f checksums.txt && sha256sum -- * >"$work/sums" && mv "$work/sums" checksums.txt) ;;
-  push)
-    # The chart is last, so that it never names an image that is missing.
-    for name in ha-sidecar ha-sidecar-agents; do
-      buildah manifest push --all "$registry/$name:$number" "docker://$registry/$name:$number"
-    done
-    bin/helm push "$dist/ha-sidecar-$number.tgz" "oci://$registry/charts"
-    ;;
+  checksums) (cd "$dist" && rm -f checksums.txt checksums.txt.sigstore.json && sha256sum -- * >"$work/sums" && mv "$work/sums" checksums.txt) ;;
+  sign) bin/cosign sign-blob "${signing[@]}" --bundle "$dist/checksums.txt.sigstore.json" "$dist/checksums.txt" ;;
+  push) push ;;
   *)
-    echo "$step is no step: write plugin, chart, image, agents, checksums or push" >&2
+    echo "$step is no step: write plugin, chart, manifests, image, agents, checksums, sign or push" >&2
     exit 1
     ;;
   esac

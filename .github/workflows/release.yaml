@@ -15,6 +15,7 @@ jobs:
     permissions:
       contents: write # the release and its files
       packages: write # the images and the chart
+      id-token: write # the identity with which cosign signs
     env:
       VERSION: ${{ github.ref_name }}
       REPOSITORY: ${{ github.repository }}
@@ -37,12 +38,14 @@ jobs:
         run: sudo apt-get update -qq && sudo apt-get install -y -qq qemu-user-static
       # As root, buildah needs no user namespace.
       - name: Build everything
-        run: sudo env "PATH=$PATH" GOFLAGS=-trimpath make dist "VERSION=$VERSION" "REPOSITORY=$REPOSITORY"
-      - name: Publish
+        run: sudo env "PATH=$PATH" GOFLAGS=-trimpath make bin/cosign dist "VERSION=$VERSION" "REPOSITORY=$REPOSITORY"
+      - name: Sign and publish
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
           sudo buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
           sudo bin/helm registry login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
-          sudo env "VERSION=$VERSION" "REPOSITORY=$REPOSITORY" hack/release.sh push
+          sudo bin/cosign login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
+          sudo --preserve-env=VERSION,REPOSITORY,ACTIONS_ID_TOKEN_REQUEST_URL,ACTIONS_ID_TOKEN_REQUEST_TOKEN hack/release.sh sign push
+          sudo chmod a+r bin/dist/* # cosign lets only root read its file
           gh release create "$VERSION" --repo "$REPOSITORY" --verify-tag --generate-notes bin/dist/*
