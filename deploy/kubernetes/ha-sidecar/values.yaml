@@ -113,6 +113,12 @@ nodeMonitor:
     requests: {cpu: 5m, memory: 64Mi}
   nodeSelector: {kubernetes.io/os: linux}
   tolerations: [{operator: Exists}]
+  # -- The monitor also stays off Fargate and virtual-kubelet nodes, whatever you set here.
+  affinity: {}
+  # -- A DaemonSet has one pod on each node, so DoNotSchedule can only leave a node without its monitor.
+  topologySpreadConstraints: []
+  podLabels: {}
+  podAnnotations: {}
 
 # For the Prometheus Operator and Grafana: see docs/troubleshooting.md#set-up-the-alerts.
 monitoring:
@@ -181,6 +187,10 @@ deployment:
 
 # -- Name of the Deployment, and prefix of the other objects' names. Empty: from the release's name.
 fullnameOverride: ""
+# -- Extra labels of all objects and their pods. The chart's own labels win, and no selector changes.
+commonLabels: {}
+# -- Extra annotations of all objects, but not of their pods.
+commonAnnotations: {}
 
 # -- Controller pods. One leads, the others stand by with warm caches. Ignored with
 # provisioner.nodeDeployment.
@@ -189,6 +199,9 @@ replicas: 2
 nodeSelector: {}
 tolerations: []
 affinity: {}
+# -- Added to the chart's constraint, which spreads the replicas over nodes. One for kubernetes.io/hostname
+# replaces it. Without a labelSelector, a constraint counts the replicas.
+topologySpreadConstraints: []
 # -- Use the node's network, for a controller plugin that mounts over it. sidecar.httpPort is then a
 # host port, and an empty dnsPolicy means ClusterFirstWithHostNet.
 hostNetwork: false

@@ -1,6 +1,7 @@
-{{/* The chart's labels and .labels, which win. */}}
-{{- define "ha-sidecar.monitoringLabels" -}}
-{{- merge dict (.labels | default dict) (include "ha-sidecar.labels" .root | fromYaml) | toYaml -}}
+{{/* The labels and annotations of an object that Prometheus or Grafana selects by .labels, which therefore win. */}}
+{{- define "ha-sidecar.monitoringMetadata" -}}
+{{- $metadata := include "ha-sidecar.metadata" . | fromYaml -}}
+{{- set $metadata "labels" (merge dict (.labels | default dict) $metadata.labels) | toYaml -}}
 {{- end -}}
 
 {{/* The PodMonitor .name. It scrapes the pods with .selector at .portNumber, or without a selector the
@@ -12,8 +13,7 @@ kind: PodMonitor
 metadata:
   name: {{ .name }}
   namespace: {{ .root.Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.monitoringLabels" (dict "root" .root "labels" $values.labels) | nindent 4 }}
+  {{- include "ha-sidecar.monitoringMetadata" (dict "root" .root "labels" $values.labels) | nindent 2 }}
 spec:
   selector:
     matchLabels:

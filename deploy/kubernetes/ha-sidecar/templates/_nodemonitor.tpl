@@ -114,3 +114,29 @@ volumeMounts:
   hostPath: {path: /sys, type: Directory}
 {{- end }}
 {{- end -}}
+
+{{- define "ha-sidecar.nodeMonitorDefaultAffinity" -}}
+nodeAffinity:
+  requiredDuringSchedulingIgnoredDuringExecution:
+    nodeSelectorTerms:
+      - matchExpressions:
+          - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
+          - {key: type, operator: NotIn, values: [virtual-kubelet]}
+{{- end -}}
+
+{{/* nodeMonitor.affinity. A node needs to match only one term, so each term gets the default's expressions. */}}
+{{- define "ha-sidecar.nodeMonitorAffinity" -}}
+{{- $default := include "ha-sidecar.nodeMonitorDefaultAffinity" . -}}
+{{- with .Values.nodeMonitor.affinity -}}
+{{- $affinity := deepCopy . -}}
+{{- $own := first (fromYaml $default).nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms -}}
+{{- range (($affinity.nodeAffinity).requiredDuringSchedulingIgnoredDuringExecution).nodeSelectorTerms -}}
+{{- if or .matchExpressions .matchFields -}}
+{{- $_ := set . "matchExpressions" (concat (.matchExpressions | default list) $own.matchExpressions) -}}
+{{- end -}}
+{{- end -}}
+{{- merge $affinity (fromYaml $default) | toYaml -}}
+{{- else -}}
+{{- $default -}}
+{{- end -}}
+{{- end -}}

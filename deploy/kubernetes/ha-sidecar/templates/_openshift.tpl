@@ -31,8 +31,7 @@ kind: Role
 metadata:
   name: {{ $name }}
   namespace: {{ .root.Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" .root | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .root) | nindent 2 }}
 rules:
   {{- include "ha-sidecar.sccRule" .scc | nindent 2 }}
 ---
@@ -41,8 +40,7 @@ kind: RoleBinding
 metadata:
   name: {{ $name }}
   namespace: {{ .root.Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" .root | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .root) | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
   - {kind: ServiceAccount, name: {{ .account }}, namespace: {{ .root.Release.Namespace }}}

@@ -53,11 +53,11 @@ cluster.enabled ha-sidecar alone. */}}
 metadata:
   labels:
     {{- include "ha-sidecar.labels" . | nindent 4 }}
-    {{- with .Values.podLabels }}
-    {{- toYaml . | nindent 4 }}
+    {{- with include "ha-sidecar.userLabels" (dict "root" . "labels" .Values.podLabels) }}
+    {{- nindent 4 . }}
     {{- end }}
   annotations:
-    {{- merge (dict) (.Values.podAnnotations | default dict) (dict "kubectl.kubernetes.io/default-container" "ha-sidecar") | toYaml | nindent 4 }}
+    {{- include "ha-sidecar.mergeStrings" (list (dict "kubectl.kubernetes.io/default-container" "ha-sidecar") .Values.podAnnotations) | nindent 4 }}
     {{- /* A cloud's webhook reads the account's role only when a pod is created. */}}
     {{- with and $cluster .Values.serviceAccount.annotations }}
     checksum/service-account: {{ toJson . | sha256sum | quote }}
@@ -91,8 +91,17 @@ spec:
   {{- end }}
   securityContext:
     {{- include "ha-sidecar.securityContext" (ternary $node.podSecurityContext .Values.podSecurityContext $node.enabled) | nindent 4 }}
-  {{- if and (not $node.enabled) (gt (int .Values.replicas) 1) }}
+  {{- $defaultSpread := and (not $node.enabled) (gt (int .Values.replicas) 1) }}
+  {{- range .Values.topologySpreadConstraints }}
+  {{- if eq .topologyKey "kubernetes.io/hostname" }}{{ $defaultSpread = false }}{{ end }}
+  {{- end }}
+  {{- if or $defaultSpread .Values.topologySpreadConstraints }}
   topologySpreadConstraints:
+  {{- end }}
+  {{- with .Values.topologySpreadConstraints }}
+    {{- include "ha-sidecar.spreadConstraints" (dict "constraints" . "selector" (include "ha-sidecar.selectorLabels" $)) | nindent 4 }}
+  {{- end }}
+  {{- if $defaultSpread }}
     - maxSkew: 1
       topologyKey: kubernetes.io/hostname
       {{- if $cluster }}
@@ -170,4 +179,13 @@ spec:
     {{- toYaml . | nindent 4 }}
     {{- end }}
   {{- end }}
+{{- end -}}
+
+{{/* The list .constraints. A constraint without a labelSelector would count no pod, so it gets .selector. */}}
+{{- define "ha-sidecar.spreadConstraints" -}}
+{{- $constraints := deepCopy .constraints -}}
+{{- range $constraints -}}
+{{- if not (hasKey . "labelSelector") }}{{ $_ := set . "labelSelector" (dict "matchLabels" (fromYaml $.selector)) }}{{ end -}}
+{{- end -}}
+{{- toYaml $constraints -}}
 {{- end -}}

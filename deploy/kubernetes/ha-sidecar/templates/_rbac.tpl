@@ -64,8 +64,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: {{ $name }}
-  labels:
-    {{- include "ha-sidecar.labels" .root | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .root) | nindent 2 }}
 spec:
   policyName: {{ $name }}
   validationActions: [Deny]
@@ -74,8 +73,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: {{ $name }}
-  labels:
-    {{- include "ha-sidecar.labels" .root | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .root) | nindent 2 }}
 spec:
   failurePolicy: Fail
   matchConditions:
@@ -88,8 +86,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ include "ha-sidecar.sharedName" .root }}-{{ .part }}
-  labels:
-    {{- include "ha-sidecar.labels" .root | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .root) | nindent 2 }}
 {{- end -}}
 
 {{/* Binds the ClusterRole .part to the ServiceAccount. */}}
@@ -98,8 +95,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ include "ha-sidecar.sharedName" .root }}-{{ .part }}
-  labels:
-    {{- include "ha-sidecar.labels" .root | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .root) | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -127,8 +123,7 @@ kind: RoleBinding
 metadata:
   name: {{ include "ha-sidecar.roleName" . }}
   namespace: {{ .namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" .root | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .root) | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role

@@ -19,13 +19,13 @@ kind: ServiceAccount
 metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
-  annotations: {{ toJson $annotations }}
+  {{- include "ha-sidecar.hookMetadata" (dict "root" . "annotations" $annotations) | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ $role }}
-  annotations: {{ toJson $annotations }}
+  {{- include "ha-sidecar.hookMetadata" (dict "root" . "annotations" $annotations) | nindent 2 }}
 rules:
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]
@@ -42,7 +42,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ $role }}
-  annotations: {{ toJson $annotations }}
+  {{- include "ha-sidecar.hookMetadata" (dict "root" . "annotations" $annotations) | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -57,10 +57,15 @@ kind: Job
 metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
-  annotations: {{ toJson (merge (dict "helm.sh/hook-weight" "1") $annotations) }}
+  {{- include "ha-sidecar.hookMetadata" (dict "root" . "annotations" (merge (dict "helm.sh/hook-weight" "1") $annotations)) | nindent 2 }}
 spec:
   activeDeadlineSeconds: 240
   template:
+    {{- with include "ha-sidecar.userLabels" (dict "root" .) }}
+    metadata:
+      labels:
+        {{- nindent 8 . }}
+    {{- end }}
     spec:
       restartPolicy: Never
       serviceAccountName: {{ $name }}

@@ -3,8 +3,7 @@ apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:
   name: {{ include "ha-sidecar.driverName" . }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 spec:
   attachRequired: {{ .Values.driver.attachRequired }}
   {{- if .Values.driver.storageCapacity }}

@@ -4,8 +4,7 @@ kind: DaemonSet
 metadata:
   name: {{ include "ha-sidecar.fullname" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 spec:
   updateStrategy:
     type: RollingUpdate

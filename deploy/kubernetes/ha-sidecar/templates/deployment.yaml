@@ -4,8 +4,7 @@ kind: Deployment
 metadata:
   name: {{ include "ha-sidecar.fullname" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 spec:
   replicas: {{ .Values.replicas }}
   {{- $hasHostPort := contains `"hostPort":` (toJson (list .Values.extraContainers .Values.initContainers)) }}

@@ -54,8 +54,7 @@ kind: ConfigMap
 metadata:
   name: {{ $name }}-dashboard
   namespace: {{ $values.namespace | default .Release.Namespace | quote }}
-  labels:
-    {{- include "ha-sidecar.monitoringLabels" (dict "root" . "labels" ($values.labels | default (dict "grafana_dashboard" "1"))) | nindent 4 }}
+  {{- include "ha-sidecar.monitoringMetadata" (dict "root" . "labels" ($values.labels | default (dict "grafana_dashboard" "1"))) | nindent 2 }}
 data:
   {{ $name }}.json: {{ toJson $dashboard | quote }}
 {{- end }}

@@ -34,8 +34,7 @@ kind: PrometheusRule
 metadata:
   name: {{ include "ha-sidecar.fullname" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.monitoringLabels" (dict "root" . "labels" $values.labels) | nindent 4 }}
+  {{- include "ha-sidecar.monitoringMetadata" (dict "root" . "labels" $values.labels) | nindent 2 }}
 spec:
   groups:
     {{- toYaml $groups | nindent 4 }}

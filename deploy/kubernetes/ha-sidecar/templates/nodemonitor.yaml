@@ -1,27 +1,36 @@
 {{- if and (include "ha-sidecar.nodeMonitorEnabled" .) .Values.nodeMonitor.createDaemonSet }}
+{{- $selector := printf "{app.kubernetes.io/name: %s-node-monitor, app.kubernetes.io/instance: %s}" .Chart.Name .Release.Name }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ include "ha-sidecar.nodeMonitorAccount" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 ---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: {{ include "ha-sidecar.fullname" . }}-node-monitor
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 spec:
   updateStrategy:
     rollingUpdate: {maxUnavailable: 10%}
   selector:
-    matchLabels: {app.kubernetes.io/name: {{ .Chart.Name }}-node-monitor, app.kubernetes.io/instance: {{ .Release.Name }}}
+    matchLabels: {{ $selector }}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: {{ .Chart.Name }}-node-monitor, app.kubernetes.io/instance: {{ .Release.Name }}}
+      {{- with include "ha-sidecar.userLabels" (dict "root" . "labels" .Values.nodeMonitor.podLabels) }}
+      labels:
+        {{- fromYaml $selector | toYaml | nindent 8 }}
+        {{- nindent 8 . }}
+      {{- else }}
+      labels: {{ $selector }}
+      {{- end }}
+      {{- with include "ha-sidecar.mergeStrings" (list .Values.nodeMonitor.podAnnotations) }}
+      annotations:
+        {{- nindent 8 . }}
+      {{- end }}
     spec:
       # Lets the monitor check whether any process still uses a fenced volume or a dead mount.
       hostPID: true
@@ -39,12 +48,11 @@ spec:
       {{- end }}
       # These nodes run no DaemonSet, so its rollout would never end.
       affinity:
-        nodeAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            nodeSelectorTerms:
-              - matchExpressions:
-                  - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
-                  - {key: type, operator: NotIn, values: [virtual-kubelet]}
+        {{- include "ha-sidecar.nodeMonitorAffinity" . | nindent 8 }}
+      {{- with .Values.nodeMonitor.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- include "ha-sidecar.spreadConstraints" (dict "constraints" . "selector" $selector) | nindent 8 }}
+      {{- end }}
       # The monitor must run wherever the driver may, regardless of taints.
       tolerations:
         {{- toYaml .Values.nodeMonitor.tolerations | nindent 8 }}

@@ -8,10 +8,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: {{ $name }}
-  annotations:
-    helm.sh/resource-policy: keep
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" . "annotations" (dict "helm.sh/resource-policy" "keep")) | nindent 2 }}
 spec:
   policyName: {{ $name }}
   validationActions: [Deny]
@@ -24,10 +21,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: {{ $name }}
-  annotations:
-    helm.sh/resource-policy: keep
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" . "annotations" (dict "helm.sh/resource-policy" "keep")) | nindent 2 }}
 spec:
   failurePolicy: Ignore
   paramKind: {apiVersion: v1, kind: ConfigMap}

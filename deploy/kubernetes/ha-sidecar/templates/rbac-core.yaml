@@ -9,8 +9,7 @@ kind: Role
 metadata:
   name: {{ $name }}-leases
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 rules:
   # resourceNames cannot restrict create.
   - apiGroups: [coordination.k8s.io]

@@ -37,8 +37,7 @@ kind: Role
 metadata:
   name: {{ include "ha-sidecar.roleName" (dict "root" . "part" "heartbeats" "namespace" "kube-node-lease") }}
   namespace: kube-node-lease
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

@@ -5,8 +5,7 @@ kind: Role
 metadata:
   name: {{ include "ha-sidecar.fullname" . }}-keep-off
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 rules:
   {{- if include "ha-sidecar.mayRemovePods" . }}
   - apiGroups: [""]

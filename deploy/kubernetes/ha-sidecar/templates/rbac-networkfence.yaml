@@ -21,8 +21,7 @@ kind: Role
 metadata:
   name: {{ include "ha-sidecar.fullname" . }}-fences
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 rules:
   # resourceNames cannot restrict create.
   - apiGroups: [""]

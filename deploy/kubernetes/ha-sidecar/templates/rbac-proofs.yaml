@@ -6,8 +6,7 @@ kind: Role
 metadata:
   name: {{ include "ha-sidecar.fullname" . }}-proofs
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 rules:
   - apiGroups: [""]
     resources: [configmaps]

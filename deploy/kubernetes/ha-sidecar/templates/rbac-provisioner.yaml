@@ -35,8 +35,7 @@ kind: Role
 metadata:
   name: {{ include "ha-sidecar.fullname" . }}-journal
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 rules:
   - apiGroups: [""]
     resources: [configmaps]
@@ -52,8 +51,7 @@ kind: Role
 metadata:
   name: {{ include "ha-sidecar.fullname" . }}-capacity
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 rules:
   - apiGroups: [storage.k8s.io]
     resources: [csistoragecapacities]

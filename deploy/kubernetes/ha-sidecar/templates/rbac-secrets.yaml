@@ -20,8 +20,7 @@ kind: Role
 metadata:
   name: {{ include "ha-sidecar.roleName" (dict "root" $ "part" "secrets" "namespace" .) }}
   namespace: {{ . }}
-  labels:
-    {{- include "ha-sidecar.labels" $ | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" $) | nindent 2 }}
 rules:
   - apiGroups: [""]
     resources: [secrets]

@@ -6,8 +6,7 @@ kind: ResourceQuota
 metadata:
   name: {{ include "ha-sidecar.fullname" . }}-priority
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
 spec:
   hard: {pods: 1M}
   scopeSelector:

@@ -4,10 +4,5 @@ kind: ServiceAccount
 metadata:
   name: {{ include "ha-sidecar.serviceAccountName" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
-  {{- with .Values.serviceAccount.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "ha-sidecar.metadata" (dict "root" . "annotations" .Values.serviceAccount.annotations) | nindent 2 }}
 {{- end }}
