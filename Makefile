@@ -21,7 +21,7 @@ COSIGN := 3.0.4
 MOTO := 5.1.22
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
-CHECKED_GOAL := $(firstword $(filter demo test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-monitor demo-real test-real test-chaos bench-power bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
+CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-monitor demo-real test-real test-chaos bench-power bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
 ifneq ($(CHECKED_GOAL),)
 MISSING := $(shell GO=$(GO) MICROMAMBA='$(MICROMAMBA)' RACE='$(RACE)' ./hack/needs.sh $(CHECKED_GOAL) $(SCENARIO))
 ifneq ($(MISSING),)
@@ -52,7 +52,7 @@ newest-kubernetes:
 $(addprefix $(BIN)/,$(PROGRAMS)): $(BIN)/%: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -ldflags '$(LDFLAGS)' -o $@ ./cmd/$*
 
-TEST_PROGRAMS := ./test/demo ./test/kit/writer ./test/kit/mkimage ./test/suites/kernel
+TEST_PROGRAMS := ./test/demo ./test/demo/record ./test/kit/writer ./test/kit/mkimage ./test/suites/kernel
 $(addprefix $(BIN)/,$(notdir $(TEST_PROGRAMS))): $(BIN)/%: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -o $@ $(filter %/$*,$(TEST_PROGRAMS))
 
@@ -142,8 +142,13 @@ RIG := $(RIG_PROGRAMS) newest-kubernetes
 UPSTREAM := $(BIN)/csi-attacher $(BIN)/csi-provisioner
 RESIZE_UPSTREAM := $(BIN)/csi-resizer $(BIN)/csi-snapshotter $(BIN)/snapshot-controller
 .PHONY: demo
-demo: kubernetes $(RIG_PROGRAMS) $(BIN)/demo $(if $(filter any-driver,$(SCENARIO)),$(UPSTREAM) fence-agents) ## Show a failover on a real control plane, 1 min; KEEP=1 leaves it up; SCENARIO=node-down or partition: a node fails, 2 min; any-driver: the power fence, beside the upstream sidecars; pulled-cord: the detach fence under PostgreSQL on real kubelets, 4 min (root, /dev/fuse)
+demo: kubernetes $(RIG_PROGRAMS) $(BIN)/demo $(if $(filter any-driver,$(SCENARIO)),$(UPSTREAM) fence-agents) ## Show a node that dies under two pods, on a real control plane, 2 min; KEEP=1 leaves it up; SCENARIO=three-faults: a lost path, a stuck pod and a power-off; node-down or partition: a node fails, 2 min; any-driver: the power fence, beside the upstream sidecars; pulled-cord: the detach fence under PostgreSQL on real kubelets, 4 min (root, /dev/fuse)
 	@$(BIN)/demo $(if $(KEEP),--keep) $(if $(SCENARIO),--scenario=$(SCENARIO))
+
+.PHONY: recording
+recording: kubernetes $(RIG_PROGRAMS) $(BIN)/demo $(BIN)/record ## Run the demo, and renew docs/demo.svg if it passes (root, /dev/fuse)
+	@set -o pipefail; $(BIN)/demo | $(BIN)/record > $(BIN)/demo.svg
+	@mv $(BIN)/demo.svg docs/demo.svg
 
 ##@ Test
 PKGS ?= ./...

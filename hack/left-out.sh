@@ -18,7 +18,7 @@ can_get_promtool() {
 }
 
 # The control plane's nodes need what those of the demo need.
-lacks=$(./hack/needs.sh demo | sed 's/^make demo needs //; s/make demo/make test/')
+lacks=$(./hack/needs.sh demo | sed 's/^make demo needs //; s/make demo/make test/; s/\. To watch .*//')
 if [ -n "$lacks" ]; then
   leave_out "The failover on a real control plane, and the test with its kubectl" "$lacks" \
     "TestInstalledChartMovesAPod TestKustomizePatchMakesTheSameChange"

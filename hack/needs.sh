@@ -4,12 +4,14 @@
 set -uo pipefail
 target=${1:-demo}
 lacks=()
+instead=
+[[ $target != demo* ]] || instead=". To watch a recorded run instead, open docs/demo.svg in a browser"
 if [ "$target" = test-kernel ]; then
   grep -qsx VERSION_CODENAME=bookworm /etc/os-release && [ "$(uname -m)" = x86_64 ] ||
     lacks+=("Debian 12 on x86-64, whose packages have both kernels: run it in a container of golang:1.26-bookworm, which needs no privileges")
 elif [ "$target" != unit ] && [ "$target" != test ]; then
   if [ "$(uname -s)" != Linux ]; then
-    echo "make $target needs Linux, root and /dev/fuse: its CSI driver really mounts"
+    echo "make $target needs Linux, root and /dev/fuse: its CSI driver really mounts$instead"
     exit
   fi
   effective=$(awk '$1 == "CapEff:" {print $2}' /proc/self/status)
@@ -61,4 +63,4 @@ fi
 if [ "$target" = test-versions ] && [ -z "${MICROMAMBA:-}" ]; then
   lacks+=("micromamba on the PATH, since the older versions come from conda-forge")
 fi
-[ ${#lacks[@]} = 0 ] || (IFS=';'; echo "make $target needs ${lacks[*]}" | sed 's/;/; it needs /g')
+[ ${#lacks[@]} = 0 ] || (IFS=';'; echo "make $target needs ${lacks[*]}$instead" | sed 's/;/; it needs /g')

@@ -19,11 +19,14 @@ func showPods(world *rig.Rig) {
 	}
 }
 
-// checkAudit checks and prints which accounts the chart's pods used.
-func checkAudit(world *rig.Rig) (map[string]int, error) {
+// checkAudit checks which accounts the chart's pods used, and prints them if verbose is set.
+func checkAudit(world *rig.Rig, verbose bool) (map[string]int, error) {
 	requests, err := world.CheckInstalledAudit()
 	if err != nil {
 		return nil, fmt.Errorf("checking the audit log: %w", err)
+	}
+	if !verbose {
+		return requests, nil
 	}
 	fmt.Println("\nThe audit log: ha-sidecar and the node monitors used only the chart's ServiceAccounts, each pod with\nits own token. No request was refused.")
 	for _, pod := range world.InstalledPods() {

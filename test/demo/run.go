@@ -17,7 +17,7 @@ import (
 // bound is how long the whole demonstration may take.
 const bound = 5 * time.Minute
 
-// These flags shorten the demo to about a minute.
+// These flags shorten the scenarios three-faults and any-driver.
 var (
 	values = []string{
 		"failover.mode=enforce", "failover.fence=unpublish", "failover.evictDeadline=10s", "failover.evictGraceMax=5s",
@@ -65,17 +65,24 @@ func run(ctx context.Context, out, scenario string, keep bool) (err error) {
 	if err != nil {
 		return err
 	}
-	cfg.Installed, cfg.Dir, cfg.AuditLog, cfg.Log = !cfg.ByHelm, dir, filepath.Join(dir, "audit.log"), progress{}
+	cfg.Installed, cfg.Dir, cfg.AuditLog = !cfg.ByHelm, dir, filepath.Join(dir, "audit.log")
+	// The default scene fits one screen, so it prints nothing about the start and the audit log.
+	verbose := scenario != ""
+	if verbose {
+		cfg.Log = progress{}
+	}
 	starting, cancel := context.WithTimeoutCause(ctx, bound, fmt.Errorf("the start took longer than %v", bound))
 	defer cancel()
 	world, err := rig.Start(starting, cfg)
 	if err != nil {
 		return fmt.Errorf("%w; the logs are in %s", err, filepath.Join(dir, "logs"))
 	}
-	showPods(world)
+	if verbose {
+		showPods(world)
+	}
 	printHints, err := play(ctx, world, keep, result)
 	if err == nil {
-		result.Requests, err = checkAudit(world)
+		result.Requests, err = checkAudit(world, verbose)
 	}
 	if keep && err == nil {
 		printHints()
@@ -89,7 +96,9 @@ func run(ctx context.Context, out, scenario string, keep bool) (err error) {
 	if err := errors.Join(err, save(out, dir, result)); err != nil {
 		return err
 	}
-	fmt.Printf("\nAll of it held. The timeline is in %s.\n", filepath.Join(out, "timeline.json"))
+	if verbose {
+		fmt.Printf("\nAll checks passed. The timeline is in %s.\n", filepath.Join(out, "timeline.json"))
+	}
 	return nil
 }
 
@@ -100,6 +109,8 @@ type script func(ctx context.Context, world *rig.Rig, keep bool, result *Result)
 func choose(scenario string) (rig.Config, script, error) {
 	switch scenario {
 	case "":
+		return twoPodsWorld(), playTwoPods, nil
+	case "three-faults":
 		explain()
 		return rig.Config{
 			Nodes: 3, Replicas: 2, Values: append(rig.ReplicasAvoid(firstNode), values...), SidecarArgs: sidecarArgs, NodeArgs: nodeArgs, ClusterArgs: clusterArgs,
@@ -117,7 +128,7 @@ func choose(scenario string) (rig.Config, script, error) {
 	case "real":
 		return realWorld(), playReal, nil
 	default:
-		return rig.Config{}, nil, fmt.Errorf("there is no scenario %q: use node-down, partition, any-driver or pulled-cord, or none", scenario)
+		return rig.Config{}, nil, fmt.Errorf("there is no scenario %q: use three-faults, node-down, partition, any-driver or pulled-cord, or none", scenario)
 	}
 }
 

@@ -171,8 +171,17 @@ func (c *workloads) fail(ctx context.Context, name string, steps func(old *v1.Po
 	})
 }
 
-// failOver injects a fault on the database's node, and waits until the database writes elsewhere.
+// failOver measures a failover, and prints its timeline.
 func (c *workloads) failOver(ctx context.Context, name string, steps func(old *v1.Pod) []milestone, fault func(node string) error) (*Scene, error) {
+	scene, err := c.measureFailover(ctx, name, steps, fault)
+	if err == nil {
+		scene.print()
+	}
+	return scene, err
+}
+
+// measureFailover injects a fault on the database's node, and waits until the database writes elsewhere.
+func (c *workloads) measureFailover(ctx context.Context, name string, steps func(old *v1.Pod) []milestone, fault func(node string) error) (*Scene, error) {
 	old := c.world.Pod(rig.Namespace, database+"-0")
 	from := old.Spec.NodeName
 	scene := &Scene{Name: name, From: from, Fault: time.Now()}
@@ -193,7 +202,6 @@ func (c *workloads) failOver(ctx context.Context, name string, steps func(old *v
 	if err := scene.addMilestones(ctx, c.world, append(steps(old), movedSteps(old, pod, c.volumes[database].Name)...)); err != nil {
 		return scene, err
 	}
-	scene.print()
 	if scene.To == from {
 		return scene, fmt.Errorf("the database came back on %s", from)
 	}

@@ -38,7 +38,7 @@ func TestDemoChecksPrerequisitesFirst(t *testing.T) {
 		cmd = command(t, "setpriv", "--bounding-set=-sys_admin", "make", "demo")
 	}
 	out, err := cmd.CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "make demo needs root") {
+	if err == nil || !strings.Contains(string(out), "make demo needs root") || !strings.Contains(string(out), "docs/demo.svg") {
 		t.Errorf("%v; output: %q", err, out)
 	}
 	if strings.Contains(string(out), "building") {
