@@ -21,10 +21,11 @@ import (
 // a node's last heartbeat, of which at least 20 have passed when a failure is confirmed.
 const overdueWait = 45 * time.Second
 
-// keepPodsWithoutCure makes the pods of a closure stay that no other node can run, unless a new mount on the same
-// node helps. The pods of a node that responds must all fit together, on top of the moves before; it returns their
-// destinations. The pods of a failed node are already down, so each is checked on its own.
-func keepPodsWithoutCure(s situation, cl *closure, before []placement.Move) (planned []placement.Move) {
+// assignDestinations finds another node for the pods of a closure, and marks those that fit none to stay. No other node
+// is needed if a new mount on the same node helps. The pods of a node that responds must all fit together, on top of
+// the moves before; it returns their destinations. The pods of a failed node are already down, so each is checked on
+// its own.
+func assignDestinations(s situation, cl *closure, before []placement.Move) (planned []placement.Move) {
 	if !slices.ContainsFunc(cl.pods, func(p *podView) bool { return !p.placed && !p.isOwned() }) || remountHelps(s.clusterView, cl) {
 		return nil
 	}

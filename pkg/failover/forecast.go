@@ -145,7 +145,7 @@ func (f forecaster) plannerAssuming(node string, state nodestate.State, pods []*
 		}
 	}
 	p := newPlanner(situation{clusterView: c, limiter: f.limiterWith(node, c.stateOf), releasable: f.actual.releasable})
-	p.departures = slices.Clip(f.actual.departures)
+	p.reserved = slices.Clip(f.actual.reserved)
 	return p
 }
 

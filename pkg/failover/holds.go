@@ -43,7 +43,7 @@ func requireDestinations(c *clusterView, m *plannedMove, held sets.Set[string]) 
 // takesNodeAway reports whether a move off the node leaves the cluster one node fewer.
 func takesNodeAway(b *budget.Budget, n *nodePlan) bool {
 	if n.state.Deleted() || n.isOff() {
-		return false // a machine that is off has no old mounts when it comes back
+		return false // it runs no pods now, and its next boot removes the old mounts that a hold waits for
 	}
 	return !b.Held().Has(n.name)
 }
@@ -85,7 +85,7 @@ func findReleasableHolds(c *clusterView, b *budget.Budget) (releasable []string)
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.holds)) {
 		switch h := c.holds[name]; {
-		case !h.Tainted, !h.CanYield():
+		case !h.Tainted, !h.CanYield(): // the hold of a fenced volume protects data, and never ends early
 		case !c.stateOf(name).Ready(), beingLeft.Has(name):
 		case failsForPendingPod(c, name):
 		default:
@@ -103,8 +103,9 @@ func failsForPendingPod(c *clusterView, node string) bool {
 }
 
 // findCleared returns the volumes for which their node need not be held any longer. A volume stays suspect on a node
-// for some minutes after it has failed there. It is cleared sooner if an earlier plan has cleared it, or if a trial of
-// the circuit breaker has just moved it with success.
+// for some minutes after it has failed there, and that keeps the hold. It is cleared sooner if a trial of the circuit
+// breaker has moved it with success. Each plan repeats the volumes that the last one cleared, until they are no longer
+// suspect.
 func findCleared(c *clusterView, succeeded []budget.Trial) (cleared []volume.Key) {
 	for _, v := range c.Verdicts {
 		if c.Memory.clears(v) {

@@ -54,8 +54,8 @@ type volumePlan struct {
 type planner struct {
 	situation
 	nodes map[string]*nodePlan
-	// departures are the destinations that the moves so far will take.
-	departures []placement.Move
+	// reserved has the destination of each pod that is planned to move, so that no capacity is counted twice.
+	reserved []placement.Move
 	// These four are as in Memory.
 	mountTries map[volume.Key][]MountHold
 	mountHolds map[string]MountHold
@@ -97,7 +97,8 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	return result, p
 }
 
-// node returns the plan of a node, which begins with a way for each pod.
+// node returns the plan of a node. The first call creates it, and chooses for each pod whether it would be evicted, be
+// fenced or stay.
 func (p *planner) node(name string) *nodePlan {
 	return once(p.nodes, name, func() *nodePlan { return planNode(p.clusterView, name) })
 }
@@ -132,14 +133,15 @@ func (p *planner) planVolume(v volume.Verdict) (vol volumePlan, unhealthy bool) 
 
 // planMoveWith plans the move of a failing volume with the fences of n. Each closure is decided once.
 func (p *planner) planMoveWith(n *nodePlan, cause failure) *plannedMove {
-	departures := keepPodsWithoutCure(p.situation, closureOf(p.clusterView, n, cause.key.Handle), p.departures)
+	// A pod that fits no other node is marked to stay. That can change the closure, so it is computed again.
+	reserved := assignDestinations(p.situation, closureOf(p.clusterView, n, cause.key.Handle), p.reserved)
 	m, isNew := n.moveOf(closureOf(p.clusterView, n, cause.key.Handle))
 	if isNew {
 		m.cause, m.names = cause, m.render(p.clusterView)
 		p.decide(m)
 	}
 	if m.isAllowed() {
-		p.departures = append(p.departures, departures...)
+		p.reserved = append(p.reserved, reserved...)
 	}
 	return m
 }

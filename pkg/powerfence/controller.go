@@ -71,16 +71,16 @@ type Controller struct {
 	syncing *semaphore.Weighted
 	// readersChanged signals a new finding or result.
 	readersChanged chan struct{}
-	// offCharged signals a power-off that is not stored yet.
-	offCharged chan struct{}
-	limit      budget.Machines
-	findings   findings
-	reports    reports
-	logins     logins
-	quotas     quotas
-	deleted    deletedNodes
-	waits      waits
-	readings   readings
+	// offCountChanged signals a power-off that is not stored yet.
+	offCountChanged chan struct{}
+	limit           budget.Machines
+	findings        findings
+	reports         reports
+	logins          logins
+	quotas          quotas
+	deleted         deletedNodes
+	waits           waits
+	readings        readings
 	// charging is held from the last check of the limits until the power-off is counted.
 	charging sync.Mutex
 	// misspelt has the spellings of the devices whose agents have ignored a parameter.
@@ -106,7 +106,7 @@ func New(cfg Config) (*Controller, error) {
 	volumes := cfg.Informers.Core().V1().PersistentVolumes()
 	c.volumes, c.synced = volumes.Lister(), append(c.synced, volumes.Informer().HasSynced)
 	c.findings.byNode = map[string]finding{}
-	c.syncing, c.offCharged = semaphore.NewWeighted(1), make(chan struct{}, 1)
+	c.syncing, c.offCountChanged = semaphore.NewWeighted(1), make(chan struct{}, 1)
 	c.limit.MaxFailingNodes, c.limit.MaxSilentNodes = cfg.MaxFailingNodes, cfg.MaxSilentNodes
 	c.readersChanged = make(chan struct{}, 1)
 	c.waits.byNode, c.readings.byNode = map[string]status.Wait{}, map[string]reading{}
@@ -151,7 +151,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	}
 	c.reloadFile(ctx) // it may have changed while this process stood by
 	checkNewBoots := c.newBootChecker()
-	wg.Go(func() { c.repeat(ctx, reloadInterval, c.offCharged, c.reload) })
+	wg.Go(func() { c.repeat(ctx, reloadInterval, c.offCountChanged, c.reload) })
 	wg.Go(func() { c.repeat(ctx, reloadInterval, nil, c.finishInterruptedTests) })
 	wg.Go(func() { c.repeat(ctx, newBootInterval, nil, checkNewBoots) })
 	wg.Go(func() { c.repeat(ctx, newBootInterval, nil, c.recheckDevices) })

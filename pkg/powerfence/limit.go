@@ -59,9 +59,9 @@ func (c *Controller) hasSentOff(name string) bool {
 	return !isStoppedByOthers(node) || c.offs.Has(offKey(node), c.cfg.Clock.Now())
 }
 
-// chargeOff counts a power-off, and reports whether the limits allow it. Nodes are reconciled side by side, so two of
+// countOffIfAllowed counts a power-off, and reports whether the limits allow it. Nodes are reconciled side by side, so two of
 // them may both have passed the earlier checks.
-func (c *Controller) chargeOff(node *v1.Node) bool {
+func (c *Controller) countOffIfAllowed(node *v1.Node) bool {
 	c.charging.Lock()
 	defer c.charging.Unlock()
 	nodes := c.listNodes()

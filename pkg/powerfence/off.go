@@ -53,10 +53,10 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	if c.wasStoppedForRemoval(node, m) {
 		return c.readPower(ctx, node, p)
 	}
-	if !c.chargeOff(node.Node) {
+	if !c.countOffIfAllowed(node.Node) {
 		return nil // an obstacle has come up just now
 	}
-	runner.Signal(c.offCharged)
+	runner.Signal(c.offCountChanged)
 	if p.uncertainUntil.IsZero() {
 		p.uncertainUntil = c.cfg.Clock.Now() // there is no earlier call
 	}
@@ -111,14 +111,14 @@ func (c *Controller) taint(ctx context.Context, node nodeWithLease, m method, p 
 	p.offSince = c.cfg.Clock.Now()
 	p.taintedSince = p.offSince
 	c.offs.NoteVerified(offKey(node.Node), p.offSince)
-	defer runner.Signal(c.offCharged)
+	defer runner.Signal(c.offCountChanged)
 	ctx, cancel := context.WithTimeout(ctx, offProvesFor)
 	defer cancel()
 	return retry.OnError(retry.DefaultRetry, apierrors.IsConflict, func() error { return c.recordOff(ctx, node, m, staysOff) })
 }
 
-// recordOff taints a node that was switched off. One that has shown life since before is not tainted: it may
-// be another machine that is off.
+// recordOff taints a node whose device reports it as off. before is the node as it was before that call. A node that
+// has responded during the call is not tainted, because the device may have switched off another machine.
 func (c *Controller) recordOff(ctx context.Context, before nodeWithLease, m method, staysOff bool) error {
 	node, err := readNode(ctx, c.cfg.Client, before.Name)
 	if err != nil {
@@ -126,7 +126,8 @@ func (c *Controller) recordOff(ctx context.Context, before nodeWithLease, m meth
 	}
 	boot := node.Status.NodeInfo.BootID
 	if node.UID != before.UID || boot != before.Status.NodeInfo.BootID {
-		// It may have started after the "off", so its running would not show that the device is wrong.
+		// The machine has booted since the call, perhaps after a correct "off". Recording it as off would make its running
+		// look like a device that switches another machine. So the fence goes back to its first phase, for the new boot.
 		_, err := c.writeRecord(ctx, node.Node, fenceRecord{Phase: phaseSwitchingOff, BootID: boot}, node.Spec.Taints)
 		return err
 	}

@@ -55,7 +55,8 @@ type progress struct {
 	offSince time.Time
 	// firstRenewal is the first renewal since then, and renewingSince is when it was seen.
 	firstRenewal, renewingSince time.Time
-	// taintedSince is when the taint was first seen. deletionTried is true once its leftover pods were to be deleted.
+	// taintedSince is when the taint was first seen. deletionTried is true once we have tried to delete the pods that
+	// Kubernetes has left on the tainted node.
 	taintedSince  time.Time
 	deletionTried bool
 	// startCheckedAt is when the machine was switched on, or last checked since.
@@ -178,7 +179,8 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 	renewsAfterOff := lasting && !p.offSince.IsZero() && reported
 	v.survived = reportsAfterOff || renewsAfterOff
 	if lasting && p.offSince.IsZero() {
-		// A kubelet may have written the record, and must not be able to stop all fencing with it.
+		// Only the annotation says that the machine was off, and a compromised kubelet can forge that. It must not be able to
+		// stop all fencing, so the machine counts as not yet switched off.
 		v.phase, v.renewing = phaseSwitchingOff, false
 	}
 	return v
@@ -199,6 +201,8 @@ func (c *Controller) isWanted(node nodeWithLease, readsOff bool) bool {
 	down := failed && silent
 	oursToFence := !paused && !nodestate.HasOutOfService(node.Node)
 	planned := slices.Concat(c.cfg.Planner.PowerOffs(), c.listReboots())
+	// readsOff means that the device found the machine off before we switched it. As in maintenance, its power is then
+	// only read, and InMaintenance lists both kinds of node.
 	if c.isInMaintenance(node.Node) || readsOff {
 		planned = c.cfg.InMaintenance()
 	}

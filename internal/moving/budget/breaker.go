@@ -53,12 +53,12 @@ func (b Breaker) next(now time.Time, cooldown time.Duration, d Domain, underWay 
 		return Breaker{}
 	}
 	if b.State() == Closed {
-		if !d.exceedsWith(0) {
+		if !d.exceedsLimit() {
 			return b
 		}
 		b = Breaker{Open: true, Since: now, Until: now.Add(cooldown)}
 	}
-	calm := !d.exceedsWith(0) && underWay == 0
+	calm := !d.exceedsLimit() && underWay == 0
 	b.Calm = heldSince(b.Calm, now, calm)
 	// A trial asks whether the storage works. If only a few dead nodes are left, there is nothing to ask.
 	if !d.HasLostVolumes && hasLasted(b.Calm, now, min(cooldown, ReturnWithin)) {

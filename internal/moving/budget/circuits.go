@@ -11,10 +11,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Each driver has a circuit breaker of its own. A node that is down counts for all of them, and a failing volume
-// only for its driver.
+// A circuit breaker stops the moves while too many nodes fail, because the cause is then probably not in the nodes.
+// Each driver has its own. A node that is down counts for all of them, and a failing volume only for its driver.
+//
+// A Domain is the tally that a breaker judges: the nodes, those that fail, and how many may. Breaker.Calm is the time
+// since which that tally has been within its limit again.
 
-// domainWith returns the domain of the nodes that are down, and of some that have lost a volume.
+// domainWith returns the tally in which the nodes that are down fail, and also the Ready nodes named in lost.
 func (b *Budget) domainWith(lost []string) Domain {
 	count := Count{Nodes: b.seen.Nodes, Failing: union(b.seen.Down, lost), Silent: b.seen.Silent, Excluded: b.seen.Excluded}
 	d := newDomain(count, b.limits.MaxFailingNodes, b.limits.MaxSilentNodes)
@@ -34,7 +37,7 @@ func (b *Budget) Domain() Domain {
 }
 
 // IsMassFailure reports whether a circuit breaker is not closed, or too many nodes fail for all drivers together.
-func (b *Budget) IsMassFailure() bool { return !b.IsClosed() || b.Domain().exceedsWith(0) }
+func (b *Budget) IsMassFailure() bool { return !b.IsClosed() || b.Domain().exceedsLimit() }
 
 func union(lists ...[]string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
@@ -148,7 +151,7 @@ func (b *Budget) checkUnconfirmed(driver string) move.Findings {
 	d := b.domainOf(driver)
 	more := slices.DeleteFunc(union(b.seen.Unconfirmed[driver], b.seen.Unconfirmed[AllDrivers]), d.has)
 	d.Failing = union(d.Failing, more)
-	if len(more) == 0 || !d.exceedsWith(0) {
+	if len(more) == 0 || !d.exceedsLimit() {
 		return nil
 	}
 	return move.Findings{{Reason: move.StormSuspected, Detail: fmt.Sprintf(

@@ -69,6 +69,9 @@ func nodeLimit(share intstr.IntOrString, nodes int) int {
 	return max(1, min(allowed, (nodes-1)/2))
 }
 
+// exceedsLimit reports whether too many nodes fail.
+func (d Domain) exceedsLimit() bool { return d.exceedsWith(0) }
+
 // exceedsWith reports whether too many nodes would fail if some more did that are not silent. Together, the two
 // kinds stay within the higher limit.
 func (d Domain) exceedsWith(more int) bool {

@@ -28,14 +28,14 @@ func (m *Machines) domainOf(c Count) Domain { return newDomain(c, m.MaxFailingNo
 
 // Observe remembers a mass failure.
 func (m *Machines) Observe(c Count, now time.Time) {
-	if m.domainOf(c).exceedsWith(0) {
+	if m.domainOf(c).exceedsLimit() {
 		m.exceededAt.Store(&now)
 	}
 }
 
 // Check returns why the machine of a failing node may not be switched off now, or "".
 func (m *Machines) Check(c Count, now time.Time) string {
-	if d := m.domainOf(c); d.exceedsWith(0) {
+	if d := m.domainOf(c); d.exceedsLimit() {
 		return m.describeExcess(d)
 	}
 	if at := m.exceededAt.Load(); at != nil && now.Sub(*at) < ReturnWithin {
@@ -46,7 +46,7 @@ func (m *Machines) Check(c Count, now time.Time) string {
 
 // CheckSeries is Check for a count that includes the machines that were switched off and are not back.
 func (m *Machines) CheckSeries(c Count) string {
-	if d := m.domainOf(c); d.exceedsWith(0) {
+	if d := m.domainOf(c); d.exceedsLimit() {
 		return m.describeExcess(d) + "; find what " + text.Names(d.Failing) + " have in common, or cordon a node that will not come back"
 	}
 	return ""

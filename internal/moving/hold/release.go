@@ -13,18 +13,23 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
+// This file decides when a hold ends. A hold is a taint that keeps new pods off a node, and an annotation that lists
+// the volumes which have failed there. A volume is Fenced if it was taken from the node by force, so that its old mount
+// may remain. The node is cut off if the storage blocks its addresses, for all volumes. A user can end a hold with the
+// unfence annotation.
+
 // Evidence is what a release depends on, besides the Node. The sets have names of PersistentVolumes.
 type Evidence struct {
 	// Moving are the volumes that are being taken off the node.
 	Moving sets.Set[string]
-	// Denied are the volumes whose pods are not allowed to leave.
+	// Denied are the volumes whose pods stay, because a disruption budget or a webhook denies their eviction.
 	Denied sets.Set[string]
 	// Attached are the volumes that have a VolumeAttachment on the node.
 	Attached sets.Set[string]
 	// Clean reports whether the node monitor has found nothing left of a volume. If it is nil, no volume is reported.
 	Clean func(handle volume.Handle, node string, heldSince time.Time) bool
-	// Recovered reports whether health no longer suspects a volume on the node, or failover has cleared it. If it is
-	// nil, every volume has recovered.
+	// Recovered reports whether a volume's failure no longer needs the hold: it works again, its failure is old enough, or
+	// the planner releases the node early. If it is nil, every volume has recovered.
 	Recovered func(handle volume.Handle, node string) bool
 	// Silent is true while the node does not answer, and Kubernetes has yet to notice.
 	Silent bool
@@ -78,7 +83,8 @@ func (h Hold) Decide(e Evidence) (action Action, left []volume.HeldVolume) {
 	}
 }
 
-// AwaitsOnlyLift reports whether the hold ends as soon as the storage has lifted the node's fence.
+// AwaitsOnlyLift reports whether a node may be released, but is still cut off. The caller must have the storage unblock
+// the node before it ends the hold.
 func (h Hold) AwaitsOnlyLift(e Evidence) bool {
 	action, left := h.Decide(e)
 	return action == Release && len(left) == 0 && IsCutOff(h.node, h.driver)
@@ -102,7 +108,7 @@ func (h Hold) remaining(e Evidence) (left []volume.HeldVolume) {
 		case e.Moving.Has(v.PV):
 			left = append(left, v)
 		case unfence: // the user has checked the node
-		case v.Fenced && !h.isClean(v, e):
+		case v.Fenced && !h.hasNoOldMount(v, e):
 			left = append(left, v)
 		case !ready, h.awaitsRecovery(v, e):
 			v.Fenced = false
@@ -112,10 +118,10 @@ func (h Hold) remaining(e Evidence) (left []volume.HeldVolume) {
 	return left
 }
 
-// isClean reports whether the node provably has no mount or device left of a fenced volume, so that the volume may be
+// hasNoOldMount reports whether the node provably has no mount or device left of a fenced volume, so that the volume may be
 // published there again. A reboot or the node monitor proves that. An empty volumesInUse does not: a restarted kubelet
 // omits mounted volumes that volumesAttached does not list.
-func (h Hold) isClean(v volume.HeldVolume, e Evidence) bool {
+func (h Hold) hasNoOldMount(v volume.HeldVolume, e Evidence) bool {
 	// Without a handle the PersistentVolume is gone, and nothing can name the volume to the driver.
 	if h.Rebooted || v.Handle == "" {
 		return true
@@ -125,11 +131,11 @@ func (h Hold) isClean(v volume.HeldVolume, e Evidence) bool {
 
 // IsCleanOf reports whether the hold has a volume as fenced, and nothing of it is left on the node.
 func (h Hold) IsCleanOf(pv string, e Evidence) bool {
-	return slices.ContainsFunc(h.Fenced(), func(v volume.HeldVolume) bool { return v.PV == pv && v.Handle != "" && h.isClean(v, e) })
+	return slices.ContainsFunc(h.Fenced(), func(v volume.HeldVolume) bool { return v.PV == pv && v.Handle != "" && h.hasNoOldMount(v, e) })
 }
 
 // awaitsRecovery reports whether a volume still fails on the node, and can recover while the node is held. It cannot
-// while it is cut off, or under pods that are not allowed to leave.
+// while the node is cut off, or while pods that may not be evicted keep its broken mount. Waiting would never end then.
 func (h Hold) awaitsRecovery(v volume.HeldVolume, e Evidence) bool {
 	cutOff := IsCutOff(h.node, h.driver) && e.Attached.Has(v.PV)
 	if cutOff || e.Denied.Has(v.PV) {

@@ -30,8 +30,8 @@ func TestAVolumeThatIsFencedAgainNeedsANewReport(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if since := rec.HeldSince(rec.Volumes[0]); !since.Equal(&again) || h.isClean(rec.Volumes[0], e) {
-			t.Errorf("held since %v, want %v, and clean: %v", since, again, h.isClean(rec.Volumes[0], e))
+		if since := rec.HeldSince(rec.Volumes[0]); !since.Equal(&again) || h.hasNoOldMount(rec.Volumes[0], e) {
+			t.Errorf("held since %v, want %v, and clean: %v", since, again, h.hasNoOldMount(rec.Volumes[0], e))
 		}
 	}
 }

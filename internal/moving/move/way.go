@@ -22,7 +22,7 @@ const (
 	BehindFence Way = "behind a fence"
 )
 
-// NeedsDestination reports whether a pod leaves this way only if a cure is in sight: another node fits, or
+// NeedsDestination reports whether a pod leaves this way only if its successor could run: another node fits, or
 // a new mount on the same node helps. A pod on a machine that is off has nothing to lose.
 func (w Way) NeedsDestination() bool { return w == Ask || w == BehindFence }
 
@@ -34,7 +34,8 @@ type Node struct {
 	Off bool
 	// Fence is zero if there is none.
 	Fence volume.FenceScope
-	// Unattached is true if the pod's volumes have no VolumeAttachments, which record a fence.
+	// Unattached is true if the driver never attaches the volumes in question (attachRequired: false). No storage fence is
+	// possible then, because its state is kept in an annotation of the VolumeAttachment.
 	Unattached bool
 	// LostStorage is true if it has lost all volumes that a fence of ScopeDriver would cut off.
 	LostStorage bool
@@ -55,15 +56,17 @@ func (n Node) CanFence() bool {
 	return false
 }
 
-// Pod is what the rule needs to know about a pod. An empty objection or sentence is no obstacle.
+// Pod is what the rule needs to know about a pod. Each string explains one risk to the user, and is empty if the pod
+// does not have that risk.
 type Pod struct {
 	// Objection holds against every way: the pod has opted out, or no controller recreates it elsewhere.
 	Objection Objection
 	// Stuck is true if the pod was asked to stop, and has not.
 	Stuck bool
-	// Unordered says which volumes its successor might mount too early.
+	// Unordered names a volume without a VolumeAttachment. Kubernetes would not make the successor wait for its unmount.
 	Unordered string
-	// Overlaps says which disk filesystem its successor might mount while the old node has it.
+	// Overlaps names a disk filesystem that Kubernetes would give to a second node, such as ext4 on a ReadWriteMany
+	// volume.
 	Overlaps string
 	// Scatters says which disk filesystem might end up with pods on two nodes. No fence prevents that.
 	Scatters string

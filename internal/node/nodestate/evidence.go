@@ -13,7 +13,8 @@ import (
 // A late Lease alone does not show whether a machine has died or has only lost the API server. This file adds two
 // signals: a probe of the kubelet's port, and the machine's power device. They decide two things (ADR 49):
 //   - whether the node counts as failed before Kubernetes sets its Ready condition to Unknown;
-//   - which limit applies. Silent nodes, whose ports do not answer, have their own limit on how many may fail at once.
+//   - which limit applies. Silent nodes, whose ports do not answer, can have a higher limit on how many may fail at
+//     once.
 //
 // Neither signal shows that the node has stopped writing. Only a fence does.
 
@@ -72,7 +73,8 @@ func (l *Leases) evaluatePorts(now time.Time) (e volume.NodeEvidence, silent set
 		e.Unanswered = slices.Clone(e.ReadsOff)
 	} else if l.majorityAnswers(now) {
 		silent = sets.New(unfiltered...)
-		// A machine that outlived its kubelet may be silent only because it was stopped, so it keeps the lower limit.
+		// A port that answered (a refused connection counts) after the Lease was late shows that the kubelet failed first.
+		// That may have a common cause, so the node keeps the ordinary limit even if its machine is stopped later.
 		e.Silent = slices.DeleteFunc(unfiltered, func(name string) bool { return l.seen[name].answered })
 	}
 	for _, names := range [][]string{e.Unanswered, e.Silent, e.ReadsOff, e.Filtered} {
@@ -110,7 +112,8 @@ func (l *Leases) Evidence() volume.NodeEvidence {
 	return l.evidence
 }
 
-// NoteReadsOff records the answer of a proven power device, unless the Lease has been renewed since renewTime.
+// NoteReadsOff records whether the node's power device, such as its BMC, reports the machine as off. The device must be
+// verified to belong to this node. The answer is dropped if the Lease has been renewed since renewTime.
 func (l *Leases) NoteReadsOff(name string, renewTime time.Time, off bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -155,7 +158,7 @@ func (l *Leases) earlyEvidenceOf(name string, now time.Time) earlyEvidence {
 	defer l.mu.Unlock()
 	seen, p := l.seen[name], l.ports[name]
 	switch {
-	case seen.reportedAgain:
+	case seen.reportedAgain: // the kubelet has written its Ready condition since this renewal, so it runs
 		return noEvidence
 	case l.seemsOff(name, now):
 		return machineGone

@@ -71,6 +71,8 @@ func (o *outage) describe(e explanation, subject move.Subject, now time.Time) st
 	default:
 		out.Pages = out.Blocked
 	}
+	// why is the step that waits, and has set the deadline. cause is a fault behind it, such as a failing attacher. The
+	// user sees that instead, and is promised no next step.
 	if e.cause.Reason != "" {
 		e.why, e.lastError, e.uncertain = e.cause, e.causeError, true
 		out.Reason, out.Message, out.LastError = string(e.why.Reason), e.why.Explanation(), e.lastError
@@ -102,7 +104,7 @@ func (o *outage) blockedAt(e explanation) time.Time {
 		return e.why.Until
 	case move.AtDeadline:
 		return at
-	case move.AfterLimit:
+	case move.AfterLimit: // the circuit breaker, the rate of moves or a workload's backoff
 		hasNoEnd := row.Deadline.Then != "" && e.why.Until.IsZero()
 		failsAgain := o.relapsed && !move.IsReady(o.pod)
 		if hasNoEnd || failsAgain {
@@ -157,8 +159,8 @@ func nextWait(o *outage, out status.Outage, until, now time.Time) status.Wait {
 	return w
 }
 
-// Complete fills a wait's missing deadline and remedy from the table of reasons. It words the remedy for the
-// node, of which the waiting controller knows too little.
+// Complete fills a wait's missing deadline and remedy from the table of reasons. It fits the remedy to the facts about
+// the node in subject: for example, it advises no reboot of a node that etcd needs.
 func Complete(w status.Wait, subject move.Subject) status.Wait {
 	reason := move.Reason(w.Reason)
 	if w.Deadline.IsZero() && !w.Since.IsZero() {
