@@ -77,7 +77,9 @@ func (f Finding) WayOut(s Subject, pod *v1.Pod) (remedy, command string) {
 func (f Finding) WayOutWith(next Finding, s Subject, pod *v1.Pod) (remedy, command string) {
 	s.NodePaused = s.NodePaused || f.Reason == Paused // the pause may be the driver's
 	remedy, command = next.WayOut(s, pod)
-	if command == "" && !s.Confirmable { // the repair of a dead node ends both
+	// The repair of a dead node ends both obstacles. Another node for its pod ends no pause.
+	staysPaused := f.Reason == Paused && !next.Reason.Row().EndsIfOff
+	if needsBoth := staysPaused || !s.Confirmable; needsBoth && command == "" {
 		remedy = Join("; also ", remedy, f.RemedyFor(s))
 	}
 	return remedy, command

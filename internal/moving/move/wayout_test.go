@@ -57,3 +57,10 @@ func TestNoWaitAdvisesStoppingAMachineThatHasTimeToReturn(t *testing.T) {
 		}
 	}
 }
+
+func TestRemedyForAnotherNodeAlsoEndsThePause(t *testing.T) {
+	remedy, command := Finding{Reason: Paused}.WayOutWith(Finding{Reason: "NowhereToGo"}, Subject{Node: "n1", Confirmable: true}, &v1.Pod{})
+	if command != "" || !strings.Contains(remedy, "a node that fits") || !strings.Contains(remedy, "remove annotation") {
+		t.Errorf("%s: %s", remedy, command)
+	}
+}

@@ -120,7 +120,9 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 			e.lastError = cmp.Or(e.lastError, w.LastError)
 		}
 	}
-	e.EndsByItself = e.EndsByItself || a.reboots
+	if a.reboots && !e.final { // a reboot removes no finalizer
+		e.EndsByItself = true
+	}
 	return t.addCause(o, e)
 }
 
