@@ -82,6 +82,9 @@ func TestSpreadConstraintsKeepTheReplicasApart(t *testing.T) {
 		replica, monitor := podsWith(t, value+"\nnodeMonitor:\n  "+value)
 		var got []string
 		for _, c := range append(replica.Spec.TopologySpreadConstraints, monitor.Spec.TopologySpreadConstraints...) {
+			if len(c.MatchLabelKeys) != 1 || c.NodeTaintsPolicy == nil {
+				t.Errorf("a rollout or a tainted node would distort %+v", c)
+			}
 			got = append(got, c.TopologyKey+" "+c.LabelSelector.MatchLabels["app.kubernetes.io/name"])
 		}
 		if diff := cmp.Diff(want, got); diff != "" {

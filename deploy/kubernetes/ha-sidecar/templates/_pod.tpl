@@ -181,11 +181,14 @@ spec:
   {{- end }}
 {{- end -}}
 
-{{/* The list .constraints. A constraint without a labelSelector would count no pod, so it gets .selector. */}}
+{{/* The list .constraints. A constraint without a labelSelector would count no pod, so it gets .selector.
+Like our own, it then ignores the pods of an older rollout, and the nodes whose taints keep the pods away. */}}
 {{- define "ha-sidecar.spreadConstraints" -}}
 {{- $constraints := deepCopy .constraints -}}
 {{- range $constraints -}}
-{{- if not (hasKey . "labelSelector") }}{{ $_ := set . "labelSelector" (dict "matchLabels" (fromYaml $.selector)) }}{{ end -}}
+{{- if not (hasKey . "labelSelector") -}}
+{{- $_ := merge . (dict "labelSelector" (dict "matchLabels" (fromYaml $.selector)) "matchLabelKeys" (list "pod-template-hash") "nodeTaintsPolicy" "Honor") -}}
+{{- end -}}
 {{- end -}}
 {{- toYaml $constraints -}}
 {{- end -}}
