@@ -82,9 +82,8 @@ func (n *nodePlan) scopeOf(pvs []*v1.PersistentVolume) (widest volume.FenceScope
 
 // planMove returns the move that takes a failing volume and its pods off their node.
 //
-// The machine fence replaces the storage fence if that cannot be used. It is also this process's only fence for a
-// driver with its own ha-sidecar, whose storage fence checkMachineIsNext waits for. It is planned in addition, as the
-// move's next stage, in these cases:
+// The machine fence replaces the storage fence if that cannot be used. It is planned in addition, as the move's next
+// stage, in these cases:
 //   - The storage fence has not answered within its timeout.
 //   - The node is cordoned, is rebooting or reads as off. The machine fence then switches nothing, and only asks
 //     whether the machine is off. That is harmless, so it need not wait.
@@ -96,6 +95,7 @@ func (p *planner) planMove(n *nodePlan, cause failure) *plannedMove {
 	case n.fallback == nil:
 		return p.planMoveWith(n, cause)
 	case hasSidecar(p.clusterView, cause.key.Handle):
+		// The ha-sidecar in the driver's pod sets the storage fence. The fallback waits until that has timed out.
 		return p.planMoveWith(n.fallback, cause)
 	}
 	n.fallback.storageRefusal = move.Finding{}
@@ -120,7 +120,7 @@ func (p *planner) planMove(n *nodePlan, cause failure) *plannedMove {
 
 // activeFence names the fence that the node's pods wait for, or returns "".
 func (n *nodePlan) activeFence() string {
-	if last := n.last(); last.order != 0 {
+	if last := n.last(); last.order != 0 { // the plan has asked the machine fence to act
 		return last.fences[0].Name
 	}
 	for _, m := range n.moves {
@@ -165,6 +165,7 @@ func (m *plannedMove) isOnlyDelayed() bool {
 	return slices.DeleteFunc(slices.Clone(m.findings), move.Finding.IsDelay).Allow()
 }
 
+// leavesPodsBehind reports whether other pods of the node, which do not move, also use a volume of the move.
 func (m *plannedMove) leavesPodsBehind() bool {
 	return slices.ContainsFunc(m.volumes, func(vol *member) bool { return len(vol.others) > 0 })
 }

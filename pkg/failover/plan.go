@@ -31,8 +31,9 @@ type plan struct {
 	volumes     []volumePlan
 	domain      budget.Domain
 	massFailure bool
-	uncounted   map[string]counting
-	memory      Memory
+	// uncounted has the nodes that the limit on failing nodes leaves out, and in which way.
+	uncounted map[string]counting
+	memory    Memory
 	// due is when to plan again even if nothing changes, or zero.
 	due time.Time
 }
@@ -56,7 +57,8 @@ type planner struct {
 	nodes map[string]*nodePlan
 	// reserved has the destination of each pod that is planned to move, so that no capacity is counted twice.
 	reserved []placement.Move
-	// These four are as in Memory.
+	// These four go into the Memory for the next plan: the earlier and the current attempts to move pods that cannot
+	// mount, the volumes that no longer keep their node tainted, and since when each attachment has had no pod.
 	mountTries map[volume.Key][]MountHold
 	mountHolds map[string]MountHold
 	cleared    sets.Set[volume.Key]
@@ -202,7 +204,7 @@ func (p *planner) nextPoll() time.Time {
 		due = move.Earlier(due, p.now.Add(earlyReleaseInterval))
 	}
 	if slices.ContainsFunc(p.Fences, isMachineFence) && slices.ContainsFunc(p.Failed, func(node string) bool { return isFencedAndEmpty(p.clusterView, node) }) {
-		due = move.Earlier(due, p.now.Add(resyncPeriod)) // a veto or an obstacle of its reboot may have changed
+		due = move.Earlier(due, p.now.Add(resyncPeriod)) // the reboot of such a node may have become possible
 	}
 	if len(p.Sidecars) > 0 && len(p.Verdicts) > 0 {
 		due = move.Earlier(due, p.now.Add(resyncPeriod)) // a sidecar may have gone

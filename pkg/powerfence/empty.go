@@ -27,8 +27,8 @@ const (
 	evictionTimeout, evictionTimeoutPerPod = 2 * time.Minute, 550 * time.Millisecond
 )
 
-// findResultTaint returns the taint that has resulted from the "off", or nil.
-func findResultTaint(node *v1.Node) *v1.Taint {
+// findTaintAfterOff returns the taint that has resulted from the "off", or nil.
+func findTaintAfterOff(node *v1.Node) *v1.Taint {
 	for _, taint := range node.Spec.Taints {
 		if nodestate.IsFenceTaint(taint) || nodestate.IsAzuresTaint(node, taint) {
 			return &taint
@@ -45,7 +45,7 @@ func (c *Controller) isEmptying(node *v1.Node, p *progress) bool {
 	if declaredOff && c.cfg.Planner.HasPodsToMove(node.Name) {
 		return true
 	}
-	if findResultTaint(node) == nil {
+	if findTaintAfterOff(node) == nil {
 		return false
 	}
 	// The Planner of a new leader does not know yet whether it moves a pod that tolerates the taint.
@@ -57,7 +57,7 @@ func hasClaim(pod *v1.Pod) bool { return len(kube.ClaimNames(pod)) > 0 }
 
 // listEvicted returns the pods whose removal for the taint the machine waits for.
 func (c *Controller) listEvicted(node *v1.Node, p *progress) (pods []*v1.Pod) {
-	taint := findResultTaint(node)
+	taint := findTaintAfterOff(node)
 	if taint == nil {
 		return nil
 	}

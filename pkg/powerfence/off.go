@@ -70,11 +70,14 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 		why = "the node still does not respond after its storage fence, and only a new boot ends its hold"
 	}
 	c.warnOnce(ctx, node.Name, EventSwitchingOff, "Switching the machine off, because "+why)
+	// The witnesses are other devices of the machine, such as its BMC beside an outlet. None of them may still read it as
+	// on.
 	if err := c.call.switchOff(ctx, m, m.witnesses(t.startable(node.Node))); err != nil {
 		p.uncertainUntil = c.cfg.Clock.Now().Add(c.file.Load().longestTimeout(node.Node))
 		p.attempts++
 		return fmt.Errorf("switching the machine off: %w", err)
 	}
+	// A machine that had read as off before this call may have been stopped on purpose, so it stays off.
 	return c.taint(ctx, node, m, p, c.readings.get(silence{node.Name, node.renewTime}).isOff)
 }
 
@@ -99,7 +102,7 @@ func (c *Controller) chooseMethod(ctx context.Context, t trust, node nodeWithLea
 	if !isBeingFenced(node.Node) && c.cfg.Clock.Now().Before(c.bootEndsAt(node.Node)) {
 		return nil, nil
 	}
-	// The agent may have taken a minute.
+	// compareAgain has asked the device which machine it controls, which may have taken a minute.
 	if allowed, err := c.mayFence(ctx, node, c.findObstacle); !allowed || err != nil {
 		return nil, err
 	}

@@ -141,7 +141,7 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 	if tainted && p.offSince.IsZero() {
 		p.offSince = now
 	}
-	if findResultTaint(node.Node) == nil || p.taintedSince.IsZero() {
+	if findTaintAfterOff(node.Node) == nil || p.taintedSince.IsZero() {
 		p.taintedSince, p.deletionTried = now, false
 	}
 	if rec.Phase != phaseOn || p.startCheckedAt.IsZero() {
@@ -195,7 +195,8 @@ func isTaintRemovedWhileReady(node nodeWithLease) bool {
 // isWanted reports whether a node has failed, and the Planner waits for its machine to be off.
 func (c *Controller) isWanted(node nodeWithLease, readsOff bool) bool {
 	_, paused := kube.Paused(node)
-	// A new leader finds all Leases overdue at once, and cannot count the failing nodes before that.
+	// The Lease must be overdue even if Ready is Unknown. A new leader then waits until it has watched all Leases for long
+	// enough to know how many nodes fail.
 	silent := c.isOverdue(node.Name) || node.renewTime.IsZero()
 	failed := nodestate.Reported(node.Node).Unknown() || c.cfg.Evidence.FailedEarly(node.Name)
 	down := failed && silent
@@ -210,7 +211,8 @@ func (c *Controller) isWanted(node nodeWithLease, readsOff bool) bool {
 }
 
 // dueAt returns the earliest time at which the machine may be switched off, or zero if it need not wait. A machine that
-// is booting gets the time for that. A node whose kubelet port is not silent also gets the delay of the power file.
+// is booting gets the time for that. The delay that the user has set in --power-config applies too, unless the machine
+// is known not to answer on the network at all.
 func (c *Controller) dueAt(node *v1.Node) time.Time {
 	due := c.bootEndsAt(node)
 	if delay := c.file.Load().delay; delay > 0 && !c.cfg.Evidence.Evidence().IsSilent(node.Name) {

@@ -19,6 +19,7 @@ import (
 
 // domainWith returns the tally in which the nodes that are down fail, and also the Ready nodes named in lost.
 func (b *Budget) domainWith(lost []string) Domain {
+	// Silent nodes do not answer on the network at all, as after the loss of a rack. They can have a higher limit.
 	count := Count{Nodes: b.seen.Nodes, Failing: union(b.seen.Down, lost), Silent: b.seen.Silent, Excluded: b.seen.Excluded}
 	d := newDomain(count, b.limits.MaxFailingNodes, b.limits.MaxSilentNodes)
 	d.HasLostVolumes = len(lost) > 0
@@ -73,8 +74,8 @@ func (l Ledger) Strictest() (strictest Breaker) {
 // IsClosed reports whether all circuit breakers are.
 func (b *Budget) IsClosed() bool { return len(b.ledger.Breakers) == 0 }
 
-// breakersOf returns the drivers whose circuit breakers a move must pass. The pods of a machine that is off pass
-// none: whatever else fails, they have nothing to lose.
+// breakersOf returns the drivers whose circuit breakers a move must pass. The pods of a machine that is off are exempt:
+// whatever else fails, they have nothing to lose.
 func (b *Budget) breakersOf(r Request) []string {
 	if b.seen.StateOf(r.Node).IsStopped() {
 		return nil
@@ -101,6 +102,7 @@ func (b *Budget) CheckBreaker(r Request) (findings move.Findings) {
 
 func (b *Budget) checkBreakerOf(driver string, r Request) move.Findings {
 	breaker := b.ledger.Breakers[driver]
+	// More than half of the nodes must work, and one that has only just returned still counts as failing.
 	if breaker.Open && b.seen.StateOf(r.Node).ShowsLife && b.domainWith(nil).lacksMajorityWith(b.seen.JustReturned) {
 		return move.Findings{{
 			Reason: move.BreakerOpen, Remedy: "check the kubelets of these nodes, their certificates, and their connection to the API server",

@@ -28,10 +28,11 @@ type Evidence struct {
 	Attached sets.Set[string]
 	// Clean reports whether the node monitor has found nothing left of a volume. If it is nil, no volume is reported.
 	Clean func(handle volume.Handle, node string, heldSince time.Time) bool
-	// Recovered reports whether a volume's failure no longer needs the hold: it works again, its failure is old enough, or
-	// the planner releases the node early. If it is nil, every volume has recovered.
+	// Recovered reports whether a volume's failure no longer needs the hold: it works again, --suspect-for has passed, or
+	// pkg/failover needs the node for a pod that fits no other. If it is nil, every volume has recovered.
 	Recovered func(handle volume.Handle, node string) bool
-	// Silent is true while the node does not answer, and Kubernetes has yet to notice.
+	// Silent is true while the kubelet's port does not answer, and Kubernetes still has the node as Ready. A taint without
+	// a record then stays, because it keeps the scheduler from choosing a dead node.
 	Silent bool
 }
 
@@ -47,7 +48,8 @@ const (
 	ReportUnreadable
 	// DelayUnfence keeps the unfence annotation until the moves have ended.
 	DelayUnfence
-	// RefuseUnfence removes an unfence annotation that gives no reason, because older versions take any value for yes.
+	// RefuseUnfence removes an unfence annotation that is empty or means no. An older ha-sidecar beside another driver
+	// would take any value for yes.
 	RefuseUnfence
 	// DropUnfence removes the unfence annotation of a node that no driver holds, so that it cannot end a later hold.
 	DropUnfence

@@ -22,8 +22,9 @@ const (
 	BehindFence Way = "behind a fence"
 )
 
-// NeedsDestination reports whether a pod leaves this way only if its successor could run: another node fits, or
-// a new mount on the same node helps. A pod on a machine that is off has nothing to lose.
+// NeedsDestination reports whether a pod is removed in this way only if its successor could run. That needs another
+// node that fits, unless mounting the volume again on the same node repairs it. A pod on a machine that is off has
+// nothing to lose.
 func (w Way) NeedsDestination() bool { return w == Ask || w == BehindFence }
 
 // Node is what the rule needs to know about the node that a pod would leave.
@@ -48,8 +49,8 @@ func (n Node) CanFence() bool {
 	case volume.ScopeVolume:
 		return !n.Unattached
 	case volume.ScopeDriver:
-		nothingToSpare := !n.Responds || n.LostStorage
-		return !n.Unattached && nothingToSpare
+		noVolumeWorks := !n.Responds || n.LostStorage
+		return !n.Unattached && noVolumeWorks
 	case volume.ScopeMachine:
 		return !n.Responds
 	}
@@ -68,7 +69,8 @@ type Pod struct {
 	// Overlaps names a disk filesystem that Kubernetes would give to a second node, such as ext4 on a ReadWriteMany
 	// volume.
 	Overlaps string
-	// Scatters says which disk filesystem might end up with pods on two nodes. No fence prevents that.
+	// Scatters names such a disk that several pods share. Their successors could start on different nodes, which no fence
+	// of the old node prevents.
 	Scatters string
 	// Unfenced says what the pod can write that the fence does not cover.
 	Unfenced string

@@ -42,11 +42,11 @@ func (l *Leases) isFiltered(name string) bool {
 	return !missedSince.IsZero() && l.seen[name].at.After(missedSince)
 }
 
-// evaluatePorts classifies the nodes whose ports do not answer. All of them are reported as soon as one has a late
-// Lease, because the Leases of a rack that loses power become late over ten seconds.
+// evaluatePorts classifies the nodes whose ports do not answer. The Leases of a rack that loses power become late one
+// by one, within ten seconds. So once one is late, all such nodes are listed, and the limits see the whole rack.
 //
-// silent has each such node that is not behind a firewall. e.Silent, which selects the limit, leaves out those whose
-// port still answered after their kubelet had stopped renewing.
+// Unless most nodes answer, no node counts as silent. The result silent has the nodes that may fail early, which
+// excludes those behind a firewall. e.Silent has those among them that also get the higher limit.
 func (l *Leases) evaluatePorts(now time.Time) (e volume.NodeEvidence, silent sets.Set[string]) {
 	var unfiltered []string
 	anyLate := false
@@ -123,7 +123,8 @@ func (l *Leases) NoteReadsOff(name string, renewTime time.Time, off bool) {
 	}
 }
 
-// seemsOff reports whether a power device has read the machine as off, here or in the process that tainted it.
+// seemsOff reports whether a power device has read the machine as off. If another ha-sidecar has read that, its
+// out-of-service taint names the node's current boot.
 func (l *Leases) seemsOff(name string, now time.Time) bool {
 	seen := l.seen[name]
 	if l.ports[name].answers() {

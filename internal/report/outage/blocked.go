@@ -20,7 +20,8 @@ const (
 	// fenceDueAfter is how long after a failure its fence counts as late. Prometheus can then still alert within two
 	// minutes.
 	fenceDueAfter = 90 * time.Second
-	// retryTime is how long a fence may take after another wait has ended, and how long a call may go on failing.
+	// retryTime is the least time that a step gets before it pages. It applies to a step that reports errors, such as a
+	// failing detach, and to a fence that begins late, as after a cordon's delay.
 	retryTime = 30 * time.Second
 	// moveDueAfter is how long after a failure the whole move counts as late, even if each of its steps is on time.
 	moveDueAfter = 3 * time.Minute
@@ -71,8 +72,8 @@ func (o *outage) describe(e explanation, subject move.Subject, now time.Time) st
 	default:
 		out.Pages = out.Blocked
 	}
-	// why is the step that waits, and has set the deadline. cause is a fault behind it, such as a failing attacher. The
-	// user sees that instead, and is promised no next step.
+	// The deadline above is that of the move's own wait. If a fault behind that wait is known, such as a failing attacher,
+	// the user sees the fault instead, and is promised no next step.
 	if e.cause.Reason != "" {
 		e.why, e.lastError, e.uncertain = e.cause, e.causeError, true
 		out.Reason, out.Message, out.LastError = string(e.why.Reason), e.why.Explanation(), e.lastError
@@ -104,7 +105,7 @@ func (o *outage) blockedAt(e explanation) time.Time {
 		return e.why.Until
 	case move.AtDeadline:
 		return at
-	case move.AfterLimit: // the circuit breaker, the rate of moves or a workload's backoff
+	case move.AfterLimit: // the move is throttled, and pages once that should have ended
 		hasNoEnd := row.Deadline.Then != "" && e.why.Until.IsZero()
 		failsAgain := o.relapsed && !move.IsReady(o.pod)
 		if hasNoEnd || failsAgain {
