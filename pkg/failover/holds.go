@@ -25,7 +25,7 @@ const earlyReleaseInterval = 5 * time.Second
 // checkHeldDestinations requires a destination that is neither held nor about to be.
 func checkHeldDestinations(s situation, m *plannedMove) move.Findings {
 	if remountHelps(s.clusterView, m.closure) {
-		return nil // the hold is over as soon as the volumes are unmounted
+		return nil // the pods can return to their own node, whose hold ends once the volumes are unmounted
 	}
 	return requireDestinations(s.clusterView, m, s.limiter.Held())
 }
@@ -102,10 +102,10 @@ func failsForPendingPod(c *clusterView, node string) bool {
 	})
 }
 
-// findCleared returns the volumes for which their node need not be held any longer. A volume stays suspect on a node
-// for some minutes after it has failed there, and that keeps the hold. It is cleared sooner if a trial of the circuit
-// breaker has moved it with success. Each plan repeats the volumes that the last one cleared, until they are no longer
-// suspect.
+// findCleared returns the volumes for which their node need not be held any longer. pkg/health reports a volume as
+// suspect on a node for some minutes after it has failed there, which keeps the hold. Clearing overrules that report
+// for as long as it lasts. A successful trial of the circuit breaker clears its volumes, because their failure was
+// probably the storage's and not the node's.
 func findCleared(c *clusterView, succeeded []budget.Trial) (cleared []volume.Key) {
 	for _, v := range c.Verdicts {
 		if c.Memory.clears(v) {
