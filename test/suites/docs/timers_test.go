@@ -144,7 +144,8 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 	}
 	const node, power, outage = "internal/node/nodestate/", "pkg/powerfence/", "internal/report/outage/"
 	late, overdue := in(node+"leases", "seen.lateAfter"), in(node+"leases", "seen.grace")
-	confirm, perPod := flag("health-confirm-after"), in("pkg/hacontroller/podname", "failingRequests")*in("pkg/hacontroller/podname", "requestInterval")
+	count := func(file, name string) int { return int(in(file, name)) }
+	confirm, perPod := flag("health-confirm-after"), time.Duration(count("pkg/hacontroller/podname", "failingRequests"))*in("pkg/hacontroller/podname", "requestInterval")
 	aws, _ := agentspec.Lookup(agentspec.AWS)
 	recovery := 3*in(power+"file", "defaultTimeout") + in(node+"live", "kubeletDefault") + 3*in(power+"reconcile", "requestTimeout")
 	return map[string][]time.Duration{
@@ -161,7 +162,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"confirmation time":    {flag("interval") + in("pkg/health/nodereports", "reportDelay")},
 		"report lifetime":      {in("pkg/health/nodereports", "reportGrace"), in("pkg/health/nodereports", "stallGrace")},
 		"stall timeout":        {in("pkg/failover/stall", "defaultStallTimeout")},
-		"mount timeout":        {confirm * in("pkg/health/mountevents", "mountFailureFactor"), confirm * in("pkg/health/mountevents", "slowMountFactor")},
+		"mount timeout":        {confirm * time.Duration(count("pkg/health/mountevents", "mountFailureFactor")), confirm * time.Duration(count("pkg/health/mountevents", "slowMountFactor"))},
 		"release timeout":      {move.Unmounting.Deadline().After, move.NotReadyStopping.Deadline().After},
 		"hold-off":             {flag("hold-off")},
 		"eviction deadline":    {flag("evict-deadline")},
@@ -176,7 +177,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"return wait":          {in("internal/moving/budget/machines", "ReturnWithin")},
 		"stall window":         {in("pkg/failover/config", "StormWindow")},
 		"workload backoff":     {flag("workload-backoff-initial"), flag("workload-backoff-max")},
-		"fence timeout":       {in("cmd/ha-sidecar/app/detachfence", "patience"), in("cmd/ha-sidecar/app/addonsfence", "patience")},
+		"fence timeout":        {in("cmd/ha-sidecar/app/detachfence", "patience"), in("cmd/ha-sidecar/app/addonsfence", "patience")},
 		"last fence call":      {in("pkg/hacontroller/fence", "offFenceWait")},
 		"fence retry":          {in("pkg/hacontroller/fence", "fenceRetryBase"), in("pkg/hacontroller/fence", "fenceRetryMax")},
 		"policy wait":          {in("internal/fence/detachfence/closenode", "policyWait")},
