@@ -94,7 +94,11 @@ func (p Policy) limits() budget.Limits {
 }
 
 func (m Memory) ledger(drivers []string) budget.Ledger {
-	l := budget.Ledger{Breakers: map[string]budget.Breaker{}, Trials: m.Trials, Spent: m.Spent, Grants: m.Grants, Workloads: m.Workloads}
+	l := budget.Ledger{
+		Breakers: map[string]budget.Breaker{}, Grants: map[types.UID]budget.Grant{}, Workloads: map[budget.Workload]budget.History{},
+		Trials: convert(m.Trials, func(t Trial) budget.Trial { return budget.Trial(t) }),
+		Spent:  convert(m.Spent, func(s Spending) budget.Spending { return budget.Spending(s) }),
+	}
 	for _, driver := range drivers {
 		breaker := m.Breakers[driver]
 		if m.Breakers == nil {
@@ -104,19 +108,32 @@ func (m Memory) ledger(drivers []string) budget.Ledger {
 			l.Breakers[driver] = budget.Breaker(breaker)
 		}
 	}
+	for uid, g := range m.Grants {
+		l.Grants[uid] = budget.Grant(g)
+	}
+	for w, h := range m.Workloads {
+		l.Workloads[budget.Workload(w)] = budget.History(h)
+	}
 	return l
 }
 
 func memoryOf(drivers volume.Drivers, l budget.Ledger, cleared sets.Set[volume.Key], idle map[types.UID]time.Time) Memory {
 	m := Memory{
-		Breaker: Breaker(l.Strictest()), Trials: l.Trials, Spent: l.Spent, Grants: l.Grants, Workloads: l.Workloads,
-		Cleared: map[volume.Key]struct{}{}, Idle: idle,
+		Breaker: Breaker(l.Strictest()), Grants: map[types.UID]Grant{}, Workloads: map[Workload]History{}, Cleared: map[volume.Key]struct{}{}, Idle: idle,
+		Trials: convert(l.Trials, func(t budget.Trial) Trial { return Trial(t) }),
+		Spent:  convert(l.Spent, func(s budget.Spending) Spending { return Spending(s) }),
 	}
 	if drivers.IsCluster() && m.Breaker.Open {
 		m.Breakers = map[string]Breaker{}
 		for driver, breaker := range l.Breakers {
 			m.Breakers[driver] = Breaker(breaker)
 		}
+	}
+	for uid, g := range l.Grants {
+		m.Grants[uid] = Grant(g)
+	}
+	for w, h := range l.Workloads {
+		m.Workloads[Workload(w)] = History(h)
 	}
 	for key := range cleared {
 		m.Cleared[key] = struct{}{}

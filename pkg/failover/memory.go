@@ -3,6 +3,7 @@ package failover
 import (
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
@@ -79,16 +80,52 @@ const (
 func (b Breaker) State() BreakerState { return BreakerState(budget.Breaker(b).State()) }
 
 // Trial is a move that the half-open circuit breaker let through.
-type Trial = budget.Trial
+type Trial struct {
+	// Node is the one that the pods left.
+	Node    string
+	Volumes []volume.Handle
+	// Bystanders are the pods that use the volumes on that node or another failing one, and were not moved.
+	Bystanders []types.UID
+	At         time.Time
+	// Runs is the time since which all other pods of the volumes have been running and healthy, or zero.
+	Runs time.Time
+	// Over is true once the trial has failed. It still succeeds if its pods run later.
+	Over bool
+}
 
 // Spending is a number of pods granted at a time.
-type Spending = budget.Spending
+type Spending struct {
+	At   time.Time
+	Pods int
+}
 
 // Grant is a move that has passed the limits.
-type Grant = budget.Grant
+type Grant struct {
+	At time.Time
+	// Seen is when a decision last concerned it.
+	Seen time.Time
+	// Node is the node that the object leaves.
+	Node string
+	// Moving is true while the last answer was to move it, and MovingSince is when such answers began.
+	Moving      bool
+	MovingSince time.Time
+	// Pod is the pod as it was; nil for a VolumeAttachment.
+	Pod *v1.Pod
+	// Gone is when the object was first missing from its node.
+	Gone time.Time
+}
 
 // Workload identifies a pod across its replacements.
-type Workload = budget.Workload
+type Workload struct {
+	// Owner is the UID of the pods' controller, or of a pod without one.
+	Owner types.UID
+	// Member distinguishes the pods of one owner: the pod's name in a StatefulSet, otherwise the name of
+	// its first claim.
+	Member string
+}
 
 // History is how often a workload was moved, and when last.
-type History = budget.History
+type History struct {
+	Moves int
+	Last  time.Time
+}
