@@ -79,7 +79,8 @@ func (f Finding) WayOutWith(next Finding, s Subject, pod *v1.Pod) (remedy, comma
 	remedy, command = next.WayOut(s, pod)
 	// The repair of a dead node ends both obstacles. Another node for its pod ends no pause.
 	staysPaused := f.Reason == Paused && !next.Reason.Row().EndsIfOff
-	if needsBoth := staysPaused || !s.Confirmable; needsBoth && command == "" {
+	needsBoth := staysPaused || !s.Confirmable
+	if needsBoth && command == "" {
 		remedy = Join("; also ", remedy, f.RemedyFor(s))
 	}
 	return remedy, command

@@ -172,7 +172,8 @@ func (n *night) switchOffAndConfirm(name string) bool {
 		return false
 	}
 	_, paused := kube.Paused(node)
-	if spared := paused || node.Spec.Unschedulable; spared && m.on {
+	spared := paused || node.Spec.Unschedulable
+	if spared && m.on {
 		n.fail("the advice switches off node %s, which is paused or cordoned", name)
 	}
 	if n.shutDown(m); !hasOutOfService(node) {
