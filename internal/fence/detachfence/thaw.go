@@ -23,8 +23,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Thaw finds the attachers that could undo a detach. A leader that thaws works on for some seconds. It finds that the
-// driver's list lacks an attachment of its stale cache, and publishes that again, without a request that could be denied.
+// Thaw finds the attachers that could undo a detach. An active csi-attacher that was frozen with its node goes on
+// working for some seconds when it resumes. If its stale cache has an attachment that the driver no longer lists, it
+// attaches that volume again. It needs no API request for this, so nothing can stop it.
 type Thaw struct {
 	cfg     ThawConfig
 	nodes   corelisters.NodeLister
@@ -83,7 +84,7 @@ func (t *Thaw) Check(va *storagev1.VolumeAttachment) error {
 	for _, node := range append([]string{va.Spec.NodeName}, t.findFrozenNodes(va.Spec.Attacher)...) {
 		if t.mayHaveLed(va.Spec.Attacher, node) {
 			return move.RefusalError{Reason: move.AttacherMayThaw, Detail: fmt.Sprintf(
-				"the driver's leading attacher may be frozen with node %s, and could attach the volume to node %s again when it thaws", node, va.Spec.NodeName)}
+				"the driver's active attacher may be frozen with node %s, and could attach the volume to node %s again when it resumes", node, va.Spec.NodeName)}
 		}
 	}
 	return nil

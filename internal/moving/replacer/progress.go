@@ -60,11 +60,11 @@ func (p *progress) isOverdue(now time.Time) bool {
 // isAtADeadEnd reports whether a pod has waited for so long that it may need one which is not known.
 func (c *Controller) isAtADeadEnd(p *progress, now time.Time) bool {
 	for _, old := range p.awaited {
-		patience := createdWithin
+		timeout := createdWithin
 		if c.hasSuccessor(old) {
-			patience = startsWithin
+			timeout = startsWithin
 		}
-		if now.Sub(p.began) >= patience {
+		if now.Sub(p.began) >= timeout {
 			return true
 		}
 	}
