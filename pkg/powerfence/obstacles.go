@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
@@ -63,14 +64,14 @@ func (c *Controller) findReadObstacle(node *v1.Node) string {
 // harmFinder returns a function that says what else would be lost with a machine, or returns "".
 func (c *Controller) harmFinder(f *file, nodes []*v1.Node) func(*v1.Node) string {
 	plane := controlplane.Find(nodes, c.controlPlanePods(""), c.isUp)
-	pinned := sync.OnceValue(func() pinnedVolumes {
+	pinned := sync.OnceValue(func() localdisks.Volumes {
 		volumes, _ := c.volumes.List(labels.Everything()) // listers do not fail
-		return findPinnedVolumes(volumes)
+		return localdisks.Index(volumes)
 	})
 	return func(node *v1.Node) string {
 		why := plane.WhyNeeded(node.Name)
 		if why == "" && f.erasesDisks(node) {
-			return pinned().findObstacle(node)
+			return describeLoss(pinned(), node)
 		}
 		return why
 	}

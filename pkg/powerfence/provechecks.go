@@ -13,6 +13,7 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
@@ -105,7 +106,7 @@ func (p Proof) findHarm(ctx context.Context, f *file, node *v1.Node, nodes []*v1
 	if err != nil {
 		return "", fmt.Errorf("listing the PersistentVolumes: %w", err)
 	}
-	return findPinnedVolumes(pointersTo(volumes.Items)).findObstacle(node), nil
+	return describeLoss(localdisks.Index(pointersTo(volumes.Items)), node), nil
 }
 
 // hasFreshLease finds a node that has just failed, which stays Ready for most of a minute.

@@ -101,8 +101,8 @@ type fence struct {
 	cutOffNodes func() map[string]bool
 	// obstacles says by node why the fence may not be used there.
 	obstacles func(nodes []string) map[string]string
-	// dataAtRisk is that of outage.Config.
-	dataAtRisk func(node string) string
+	// stopErasesDisks is that of outage.Config.
+	stopErasesDisks func(*v1.Node) bool
 	// canRead and destroyed give those of volume.FenceOffer.
 	canRead   func() func(node string) bool
 	destroyed func() []string

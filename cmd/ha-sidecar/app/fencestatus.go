@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"strings"
 
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -41,13 +44,13 @@ func (c *controllers) fenceWaits() (waits []status.Wait) {
 	return waits
 }
 
-func (c *controllers) dataAtRisk(node string) string {
+func (c *controllers) stopErasesDisks(node *v1.Node) bool {
 	for _, f := range c.fences {
-		if f.dataAtRisk != nil {
-			return f.dataAtRisk(node)
+		if f.stopErasesDisks != nil {
+			return f.stopErasesDisks(node)
 		}
 	}
-	return ""
+	return localdisks.ErasedByPlatform(node)
 }
 
 func (c *controllers) fenceCaveats() (checks []move.Check) {

@@ -60,7 +60,7 @@ func buildPowerFence(d deps, c *controllers) (fence, error) {
 	if err != nil {
 		return fence{}, err
 	}
-	return fence{run: power.Run, obstacles: power.Obstacles, dataAtRisk: power.DataAtRisk, canRead: power.CanRead, destroyed: power.Destroyed, problems: power.Problems, waits: power.Waits, caveats: power.Caveats}, nil
+	return fence{run: power.Run, obstacles: power.Obstacles, stopErasesDisks: power.StopErasesDisks, canRead: power.CanRead, destroyed: power.Destroyed, problems: power.Problems, waits: power.Waits, caveats: power.Caveats}, nil
 }
 
 // planner forwards to failover, which is built later because it asks the power fence for obstacles.

@@ -3,12 +3,15 @@ package outage
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"sync"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
@@ -45,12 +48,28 @@ func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane
 	s.NodeCordoned, s.NodeHeld, s.NodeFenced = node.Spec.Unschedulable, held.Tainted, len(held.FencedThisBoot()) > 0
 	s.Spared, s.FailedPeer = cmp.Or(plane.WhyNeeded(name), record.Subject.Spared), plane.FailedPeer(name)
 	if silent && s.Spared == "" {
-		s.Spared = t.cfg.DataAtRisk(name)
+		s.Spared = t.findDataAtRisk(node)
 	}
 	if slices.ContainsFunc(t.allPodsOn(name), func(pod *v1.Pod) bool { return t.reader.VetoOf(pod).Reason != "" }) {
 		s.Spared = cmp.Or(s.Spared, "a pod there has opted out")
 	}
 	return s
+}
+
+// maxVolumeNames limits the list of volumes in a remedy.
+const maxVolumeNames = 300
+
+// findDataAtRisk describes the data that a stop of the node's machine would erase, or returns "".
+func (t *Tracker) findDataAtRisk(node *v1.Node) string {
+	if !t.cfg.StopErasesDisks(node) {
+		return ""
+	}
+	volumes, _ := t.volumes.List(labels.Everything()) // listers do not fail
+	names := localdisks.Index(volumes).LocalTo(node)
+	if len(names) == 0 {
+		return ""
+	}
+	return "that erases its local PersistentVolumes (" + text.Truncate(strings.Join(names, ", "), maxVolumeNames) + ")"
 }
 
 func (t *Tracker) findControlPlane() controlplane.Roles {

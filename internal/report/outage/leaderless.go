@@ -16,6 +16,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -32,8 +33,8 @@ func Read(ctx context.Context, client kubernetes.Interface, namespace string, cl
 	t, err := New(Config{
 		Drivers: volume.ClusterDrivers(nil, nil), Health: idle, Failover: idle,
 		Operations: func() []move.Progress { return nil }, FenceWaits: func() []status.Wait { return nil },
-		DataAtRisk: func(string) string { return "" },
-		Client:     client, Informers: caches, StatefulSets: statefulSets, Registry: metrics.NewKubeRegistry(), Clock: clk,
+		StopErasesDisks: localdisks.ErasedByPlatform,
+		Client:          client, Informers: caches, StatefulSets: statefulSets, Registry: metrics.NewKubeRegistry(), Clock: clk,
 	})
 	if err != nil {
 		return nil, err

@@ -71,8 +71,8 @@ type Config struct {
 	// Operations returns the moves under way, and FenceWaits what the fence waits for.
 	Operations func() []move.Progress
 	FenceWaits func() []status.Wait
-	// DataAtRisk says what data a stop of a node's machine would erase, or returns "".
-	DataAtRisk func(node string) string
+	// StopErasesDisks reports whether a stop of a node's machine would erase its own disks.
+	StopErasesDisks func(*v1.Node) bool
 	// OptIn is --failover-scope=opt-in.
 	OptIn bool
 	// MayWrite is true while the process enforces and leads.

@@ -32,10 +32,31 @@ func TestMachineIsSparedIfAStopErasesItsLocalVolumes(t *testing.T) {
 		w.run(2 * time.Minute)
 		w.wantSwitched()
 		w.wantEvent("NoPowerFence", "nvme", "localDisks: expendable")
-		w.wantMention(w.outageOf("db-4").Remedy, "do not switch off node n4, because that erases")
 		w.writeFile(strings.ReplaceAll(rightEntries, "agent:", "localDisks: expendable, agent:"))
 		w.awaitTaint("n4")
 	})
+}
+
+func TestNoRemedyErasesLocalVolumes(t *testing.T) {
+	for name, s := range map[string]setup{
+		"with a power device":    {file: rightEntries},
+		"without a power device": {file: strings.ReplaceAll(rightEntries, "node: n4", "node: n9")},
+		"without a power fence":  {noPower: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s.prepare = withInstanceStore
+			play(t, s, func(w *world) {
+				w.cut("n4")
+				w.run(3 * time.Minute)
+				for _, o := range append(w.readWithoutLeader(), w.outageOf("db-4")) {
+					w.wantMention(o.Remedy, "do not switch off node n4, because that erases its local PersistentVolumes (nvme)")
+					if o.Command != "" {
+						t.Errorf("the command is %q", o.Command)
+					}
+				}
+			})
+		})
+	}
 }
 
 func TestPowerTestErasesNoLocalVolume(t *testing.T) {
