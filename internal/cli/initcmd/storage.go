@@ -84,8 +84,8 @@ func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
 			"Keep failover.requireProof, and repeat the test until status asks for no other.")
 	}
 	if proposed == classfence.Detach && known.MayAttachAgain(true) {
-		advice = append(advice, "The detach fence does not free the node on which the attacher of driver "+driver+" leads, because a frozen attacher could undo the fence. "+
-			sentence(move.AttacherMayThaw.Forecast().Remedy))
+		advice = append(advice, "Pods may stay if a failed node also ran the active attacher of driver "+driver+", because a frozen attacher could undo the detach fence. "+
+			"If status forecasts that, "+move.AttacherMayThaw.Forecast().Remedy+".")
 	}
 	if version, ok := p.rookVersions[driver]; ok {
 		advice = append(advice, version.advice())
