@@ -100,6 +100,8 @@ const pageHead = `# Reasons
 
 A reason says why a pod is moved, or why not. Reasons appear in [events](events.md), in the answers of
 [status](../operate/status.md), and as the label ` + "`reason`" + ` of [metrics](metrics.md).
+What to do depends on the node, so ` + "`kubectl ha-sidecar status pod/NAME`" + ` gives the remedy. For example, it advises no reboot that would stop etcd.
+
 The metric of refused steps spells DaemonSetPod as DaemonSet, and OwnerlessPod as Ownerless.
 `
 
@@ -108,14 +110,6 @@ var setting = regexp.MustCompile("`[^`]*`|" + `(--|ha-sidecar\.io/|node\.kuberne
 
 func markSettings(line string) string {
 	return setting.ReplaceAllStringFunc(line, func(match string) string { return "`" + strings.Trim(match, "`") + "`" })
-}
-
-func renderRemedy(row Row) string {
-	remedy := row.Remedy
-	if row.EndsIfOff {
-		remedy = Join("; or ", remedy, "`confirm-off`, if `status` advises it")
-	}
-	return Join(". To prevent it: ", remedy, row.Prevention)
 }
 
 func renderPage() string {
@@ -129,32 +123,44 @@ func renderPage() string {
 		{Reports, "Reported", "There is nothing that ha-sidecar can move."},
 		{Permits, "Moved", "These explain a move."},
 	} {
-		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n| Reason | Meaning | What to do |\n|---|---|---|\n", section.title, section.text)
+		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n| Reason | Meaning |\n|---|---|\n", section.title, section.text)
 		for _, row := range rows {
 			if row.Effect == section.effect {
-				page.WriteString(markSettings(fmt.Sprintf("| %s | %s | %s |\n", row.Reason, row.Meaning, renderRemedy(row))))
+				page.WriteString(markSettings(fmt.Sprintf("| %s | %s |\n", row.Reason, row.Meaning)))
 			}
 		}
 	}
 	page.WriteString(waitsHead)
-	for _, w := range waits {
-		after := cmp.Or(w.Deadline.SetBy, strings.Replace(w.Deadline.After.String(), "m0s", "m", 1))
-		line := fmt.Sprintf("| %s | %s | %s | %s | %s | %s |\n", w.Reason, w.Meaning, after, cmp.Or(w.Deadline.Then, "a problem"), w.Pages, renderRemedy(w))
-		page.WriteString(markSettings(line))
+	for _, pages := range []Paging{WithLateFence, WithLateMove, AtDeadline, AfterLimit, Never} {
+		page.WriteString(renderWaits(pages))
 	}
 	return page.String()
+}
+
+// renderWaits returns the table of the waits that have one rule for paging.
+func renderWaits(pages Paging) string {
+	title := "A wait that pages " + string(pages)
+	if pages == Never {
+		title = "A wait that never pages"
+	}
+	var table strings.Builder
+	fmt.Fprintf(&table, "\n### %s\n\n| Reason | Meaning | Deadline |\n|---|---|---|\n", title)
+	for _, w := range waits {
+		if w.Pages == pages {
+			after := cmp.Or(w.Deadline.SetBy, strings.Replace(w.Deadline.After.String(), "m0s", "m", 1))
+			table.WriteString(markSettings(fmt.Sprintf("| %s | %s | %s |\n", w.Reason, w.Meaning, Join("; then ", after, w.Deadline.Then))))
+		}
+	}
+	return table.String()
 }
 
 const waitsHead = `
 ## Delayed
 
-A move, a hold or a fence goes on by itself when the cause has passed. Each wait has a deadline, at which ha-sidecar goes on if that is safe.
-Otherwise the wait becomes the problem WaitOverdue of [status](../operate/status.md), which has an alert. No timer ends a wait for the proof that a node has stopped writing.
+A move, a hold or a fence goes on by itself when the cause has passed. Each wait has a deadline. If it is safe to go on at that time, the table says what happens then.
+Otherwise the wait becomes the problem WaitOverdue of [status](../operate/status.md), which has an alert. ha-sidecar never assumes that a node has stopped writing just because time has passed.
 
-"Pages" is when a pod that is down fires the critical alert. An earlier deadline fires it too, and so does an outage of 10 minutes.
-
-| Reason | Meaning | Deadline | Then | Pages | What to do |
-|---|---|---|---|---|---|
+The waits are grouped by when a pod that is down fires the critical alert. An earlier deadline fires it too, and so does an outage of 10 minutes.
 `
 
 func TestEveryRowIsComplete(t *testing.T) {
@@ -179,6 +185,11 @@ func TestEveryRowIsComplete(t *testing.T) {
 func TestPageOfReasonsIsMadeFromTheTable(t *testing.T) {
 	const path = "../../../docs/reference/reasons.md"
 	want := renderPage()
+	for _, row := range rows {
+		if !strings.Contains(want, "| "+string(row.Reason)+" |") {
+			t.Errorf("the page has no section for %s", row.Reason)
+		}
+	}
 	if *rewrite {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
