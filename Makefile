@@ -213,7 +213,7 @@ UNITS = $$($(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{e
 unit: $(BIN)/gotestsum $(if $(RACE),race) ## Unit tests; RACE=1 with the race detector (a C compiler); PKGS=./pkg/x TESTFLAGS="-run TestX"
 	$(if $(RACE),,CGO_ENABLED=0) $(call report,unit,pkgname-and-test-fails) $(if $(RACE),-race) -vet=off -timeout 30m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(UNITS),$(PKGS))
 
-# With the race detector the model takes seven minutes, so only make integration runs it that way.
+# With the race detector the model takes 20 minutes and more than 13 GiB, so only make integration runs it that way.
 .PHONY: model model-quick model-slow
 model: ## The whole program against a model of a cluster, in virtual time; TESTFLAGS="-run TestX"
 model-slow: ## The model's slowest tests, which make test does not run
@@ -231,7 +231,7 @@ smoke: kubernetes $(RIG_PROGRAMS) $(BIN)/mockdriver $(UPSTREAM) $(BIN)/gotestsum
 
 .PHONY: integration
 integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' tests that need root, including csi-sanity, with the race detector (root, /dev/fuse, a C compiler)
-	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 30m $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(SUITES:%=-e '/test/suites/%$$'))
+	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 2h $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(SUITES:%=-e '/test/suites/%$$'))
 
 .PHONY: e2e
 e2e: $(RIG) $(BIN)/mockdriver $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/gotestsum mkfs fence-agents ## The suites on a real control plane; PKGS=./test/suites/e2e TESTFLAGS="-run TestX" (root, /dev/fuse)
