@@ -18,7 +18,9 @@ import (
 
 func TestPodThatCannotStartIsDownWithAndWithoutALeader(t *testing.T) {
 	t.Parallel()
-	w := ownWorld(t, rig.Config{Nodes: 2, Replicas: 1, Health: "none", FeatureGates: "CSIVolumeHealth=false", Values: enforceValues(longLeases...), SidecarArgs: quickArgs})
+	// With the suite's short timers, the pod that cannot mount would be moved before it counts as down.
+	values := append(enforceValues(longLeases...), "health.confirmAfter=10m")
+	w := ownWorld(t, rig.Config{Nodes: 2, Replicas: 1, Health: "none", FeatureGates: "CSIVolumeHealth=false", Values: values, SidecarArgs: quickArgs})
 	ctx := rig.Context(t, 3*testTimeout)
 	unattached := w.startStuckDatabase(ctx, t, "unattached", "node-1", w.Driver, "ControllerPublishVolume")
 	w.startStuckDatabase(ctx, t, "unmounted", "node-1", w.NodeNamed("node-1").Driver, "NodeStageVolume")

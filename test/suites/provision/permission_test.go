@@ -37,7 +37,9 @@ func TestPermissionsAreMissing(t *testing.T) {
 		"the snapshot cannot be read":                       snapshotGetForbidden,
 		"the snapshot cannot be protected":                  snapshotUpdateForbidden,
 	} {
-		t.Run(name, func(t *testing.T) { test(newScenario(t, w)) })
+		if !t.Run(name, func(t *testing.T) { test(newScenario(t, w)) }) {
+			return // The right may still be missing, so each further case would only time out.
+		}
 	}
 }
 
@@ -60,7 +62,7 @@ func pvPatchForbidden(s *scenario) {
 func journalListForbidden(s *scenario) {
 	s.createClass()
 	grant := s.forbid(rig.SidecarNamespace, "configmaps", "list")
-	_, err := s.Restart(s.ctx)
+	_, err := s.RestartUnready(s.ctx)
 	s.must(err)
 	claim := s.createClaim("")
 	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "allow get, list, create and update of configmaps")
