@@ -40,13 +40,19 @@ func (f *file) erasesDisks(node *v1.Node) bool {
 	return slices.ContainsFunc(f.devicesOf(node), func(d device) bool { return d.erasesDisks(node) })
 }
 
-// StopErasesDisks reports whether a stop of the node's machine would erase its own disks. The node's entry in the power
-// file decides, if it has one.
+// StopErasesDisks reports whether the node's own disks may be erased if a person stops its machine.
 func (c *Controller) StopErasesDisks(node *v1.Node) bool {
-	if f := c.file.Load(); len(f.devicesOf(node)) > 0 {
-		return f.erasesDisks(node)
+	return c.file.Load().manualStopErasesDisks(node)
+}
+
+// manualStopErasesDisks assumes the platform's usual stop, unless an entry sets localDisks. A person may not stop the
+// machine as its agent would: Azure's portal deallocates a VM, and fence_azure_arm does not.
+func (f *file) manualStopErasesDisks(node *v1.Node) bool {
+	if f.erasesDisks(node) {
+		return true
 	}
-	return localdisks.ErasedByPlatform(node)
+	isStated := slices.ContainsFunc(f.devicesOf(node), func(d device) bool { return d.localDisks != "" })
+	return !isStated && localdisks.ErasedByPlatform(node)
 }
 
 // describeLoss names the data that a node loses with its disks, or returns "".

@@ -39,3 +39,22 @@ func TestNoDiskIsKeptWhereAStoppedMachineIsTerminated(t *testing.T) {
 		}
 	}
 }
+
+func TestWhereAManualStopErasesLocalDisks(t *testing.T) {
+	installAgents(t, "fence_azure_arm", "script")
+	for _, tc := range []struct {
+		entry, providerID string
+		want              bool
+	}{
+		{"node: n1, agent: fence_azure_arm", "azure:///vm", true},
+		{"node: n1, agent: fence_azure_arm, localDisks: expendable", "azure:///vm", false},
+		{"node: n2, agent: script, localDisks: kept", "gce://project/zone/vm", true},
+		{"node: n1, agent: script, localDisks: erased", "", true},
+		{"node: n1, agent: script", "proxmox://one/1", false},
+	} {
+		f := must(parseFile([]byte("devices: [{" + tc.entry + "}]")))
+		if got := f.manualStopErasesDisks(nodeWith("n1", tc.providerID)); got != tc.want {
+			t.Errorf("%s on %q: %t", tc.entry, tc.providerID, got)
+		}
+	}
+}
