@@ -275,7 +275,12 @@ func (m *Monitor) loop(ctx context.Context) {
 		case <-leases.C():
 			work = func() { m.checkLeases(m.cfg.Clock.Now()); m.checkReports(m.cfg.Clock.Now()) }
 		case <-monitors.C():
-			work = func() { m.retryPanicked(); m.checkMonitors(m.cfg.Clock.Now()); m.checkStuck(m.cfg.Clock.Now()) }
+			work = func() {
+				m.retryPanicked()
+				m.checkMonitors(m.cfg.Clock.Now())
+				m.checkStuck(m.cfg.Clock.Now())
+				m.updateGauges(m.current.Load()) // Volumes come and go without any change of health.
+			}
 		case <-timer.C():
 		}
 		timer.Reset(m.step(ctx, work))
