@@ -50,7 +50,9 @@ func TestLeaderReadsAllReports(t *testing.T) {
 	atRest := func() { <-time.After(*rest) }
 
 	onAll(func(name string) error { return createNode(ctx, world.Client, name) })
+	onAll(func(name string) error { return createPod(ctx, world.Client, name) })
 	awaitMetric("ha_sidecar_health_unmonitored_nodes", *nodes)
+	awaitMetric(`ha_sidecar_volumes{state="Unknown"}`, *nodes)
 	measure(t, fmt.Sprintf("%d nodes without reports", *nodes), leader.Pid(), atRest)
 
 	measure(t, "all report that all is well", leader.Pid(), func() {
@@ -70,7 +72,7 @@ func TestLeaderReadsAllReports(t *testing.T) {
 	measure(t, "after those reports", leader.Pid(), atRest)
 }
 
-// createNode creates a CSINode, and a bound PersistentVolume of the same name.
+// createNode creates a CSINode, and a claim and its PersistentVolume of the same name.
 func createNode(ctx context.Context, client kubernetes.Interface, name string) error {
 	meta := metav1.ObjectMeta{Name: name}
 	if _, err := client.StorageV1().CSINodes().Create(ctx, &storagev1.CSINode{
@@ -78,10 +80,18 @@ func createNode(ctx context.Context, client kubernetes.Interface, name string) e
 	}, metav1.CreateOptions{}); err != nil {
 		return err
 	}
+	claim, err := client.CoreV1().PersistentVolumeClaims(rig.Namespace).Create(ctx, &v1.PersistentVolumeClaim{ObjectMeta: meta, Spec: v1.PersistentVolumeClaimSpec{
+		AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
+		Resources:   v1.VolumeResourceRequirements{Requests: v1.ResourceList{v1.ResourceStorage: resource.MustParse("1Gi")}},
+		VolumeName:  name,
+	}}, metav1.CreateOptions{})
+	if err != nil {
+		return err
+	}
 	pv, err := client.CoreV1().PersistentVolumes().Create(ctx, &v1.PersistentVolume{ObjectMeta: meta, Spec: v1.PersistentVolumeSpec{
 		AccessModes:            []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
 		Capacity:               v1.ResourceList{v1.ResourceStorage: resource.MustParse("1Gi")},
-		ClaimRef:               &v1.ObjectReference{Namespace: rig.Namespace, Name: name},
+		ClaimRef:               &v1.ObjectReference{Namespace: rig.Namespace, Name: name, UID: claim.UID},
 		PersistentVolumeSource: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: rig.Driver, VolumeHandle: name}},
 	}}, metav1.CreateOptions{})
 	if err != nil {
@@ -89,6 +99,18 @@ func createNode(ctx context.Context, client kubernetes.Interface, name string) e
 	}
 	pv.Status.Phase = v1.VolumeBound
 	_, err = client.CoreV1().PersistentVolumes().UpdateStatus(ctx, pv, metav1.UpdateOptions{})
+	return err
+}
+
+// createPod creates a pod that uses a node's volume. The leader ignores a report about a volume that the node does not have.
+func createPod(ctx context.Context, client kubernetes.Interface, name string) error {
+	meta := metav1.ObjectMeta{Name: name}
+	claim := v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
+	_, err := client.CoreV1().Pods(rig.Namespace).Create(ctx, &v1.Pod{ObjectMeta: meta, Spec: v1.PodSpec{
+		NodeName:   name,
+		Containers: []v1.Container{{Name: "db", Image: "none"}},
+		Volumes:    []v1.Volume{{Name: "data", VolumeSource: claim}},
+	}}, metav1.CreateOptions{})
 	return err
 }
 
