@@ -21,10 +21,10 @@ import (
 // Subjects returns what the remedies depend on, by node. The function serves one answer, and reads each node once.
 func (t *Tracker) Subjects() func(node string) move.Subject {
 	subjects, troubles := map[string]move.Subject{}, t.cfg.Failover.Troubles()
-	plane := sync.OnceValue(t.findControlPlane)
+	plane, volumes := sync.OnceValue(t.findControlPlane), sync.OnceValue(t.indexLocalVolumes)
 	return func(node string) move.Subject {
 		if _, known := subjects[node]; !known {
-			subjects[node] = t.subjectOf(node, troubles.ByNode[node], plane())
+			subjects[node] = t.subjectOf(node, troubles.ByNode[node], plane(), volumes)
 		}
 		return subjects[node]
 	}
@@ -32,7 +32,7 @@ func (t *Tracker) Subjects() func(node string) move.Subject {
 
 // subjectOf returns the facts about a node that choose the wording of a remedy. record is zero if failover has no plan
 // for the node yet. Only that record has what the node has reported of its mounts.
-func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane.Roles) move.Subject {
+func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane.Roles, volumes func() localdisks.Volumes) move.Subject {
 	s := move.Subject{Node: name, Sidecar: !t.cfg.Drivers.IsCluster(), SharedDisk: record.Subject.SharedDisk || t.sharedDiskOn(name)}
 	node, err := t.nodes.Get(name)
 	if err != nil {
@@ -48,7 +48,7 @@ func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane
 	s.NodeCordoned, s.NodeHeld, s.NodeFenced = node.Spec.Unschedulable, held.Tainted, len(held.FencedThisBoot()) > 0
 	s.Spared, s.FailedPeer = cmp.Or(plane.WhyNeeded(name), record.Subject.Spared), plane.FailedPeer(name)
 	if silent && s.Spared == "" {
-		s.Spared = t.findDataAtRisk(node)
+		s.Spared = t.findDataAtRisk(node, volumes)
 	}
 	if slices.ContainsFunc(t.allPodsOn(name), func(pod *v1.Pod) bool { return t.reader.VetoOf(pod).Reason != "" }) {
 		s.Spared = cmp.Or(s.Spared, "a pod there has opted out")
@@ -56,20 +56,24 @@ func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane
 	return s
 }
 
-// maxVolumeNames limits the list of volumes in a remedy.
+// maxVolumeNames limits the length of the text that lists the volumes in a remedy.
 const maxVolumeNames = 300
 
 // findDataAtRisk describes the data that a stop of the node's machine would erase, or returns "".
-func (t *Tracker) findDataAtRisk(node *v1.Node) string {
+func (t *Tracker) findDataAtRisk(node *v1.Node, volumes func() localdisks.Volumes) string {
 	if !t.cfg.StopErasesDisks(node) {
 		return ""
 	}
-	volumes, _ := t.volumes.List(labels.Everything()) // listers do not fail
-	names := localdisks.Index(volumes).LocalTo(node)
+	names := volumes().LocalTo(node)
 	if len(names) == 0 {
 		return ""
 	}
 	return "that erases its local PersistentVolumes (" + text.Truncate(strings.Join(names, ", "), maxVolumeNames) + ")"
+}
+
+func (t *Tracker) indexLocalVolumes() localdisks.Volumes {
+	volumes, _ := t.volumes.List(labels.Everything()) // listers do not fail
+	return localdisks.Index(volumes)
 }
 
 func (t *Tracker) findControlPlane() controlplane.Roles {
