@@ -102,7 +102,7 @@ bench-power: newest-kubelet $(REAL_RIG) $(POWER_RIG) ## Measure 10 failovers of 
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 6h -run 'TimeToTheNextCommit/($(CASES))' ./test/suites/durability $(TESTFLAGS)
 
 .PHONY: bench-cnpg
-bench-cnpg: kubelet $(REAL_RIG) $(CNPG_RIG) ## Measure CloudNativePG through five faults, 15 min; TESTFLAGS="-without-ha-sidecar -rounds=3" CASES=partition (root, Debian)
+bench-cnpg: kubelet $(REAL_RIG) $(CNPG_RIG) ## Measure CloudNativePG through six faults, 20 min; TESTFLAGS="-without-ha-sidecar -rounds=3" CASES=partition (root, Debian)
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run 'CloudNativePG/($(CASES))' ./test/suites/real $(TESTFLAGS)
 
 .PHONY: bench-rack

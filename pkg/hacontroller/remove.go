@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -28,25 +29,30 @@ func (hac *HAController) removePods(ctx context.Context, l *live, op *operation)
 	note := hac.fencedNote(l, op)
 	op.progress.removingSince = cmp.Or(op.progress.removingSince, hac.clock.Now())
 	deletions := hac.deletionsOn(l, op)
-	var due []*v1.Pod
+	var steppingDown, due []*v1.Pod
 	for _, pod := range op.pods {
-		switch wait := deletions.wait(pod); {
+		switch wait, stepDown := deletions.wait(pod), hac.timeToStepDown(l, op, pod); {
 		case move.IsForced(pod):
 		case wait > 0:
 			klog.FromContext(ctx).V(2).Info("Waiting for Kubernetes' own deletion of a pod", "pod", klog.KObj(pod), "atMost", wait)
 			op.next.wait = min(cmp.Or(op.next.wait, wait), wait)
+		case stepDown > 0:
+			steppingDown = append(steppingDown, pod)
+			op.next.wait = min(cmp.Or(op.next.wait, stepDown), stepDown)
 		default:
 			due = append(due, pod)
 		}
 	}
 	op.outdated = len(due) > 0
-	return forEach(ctx, hac.metrics, due, func(pod *v1.Pod) error {
+	gracefulErr := forEach(ctx, hac.metrics, steppingDown, func(pod *v1.Pod) error { return hac.beginTermination(ctx, pod) })
+	forcedErr := forEach(ctx, hac.metrics, due, func(pod *v1.Pod) error {
 		deleted, err := hac.removePod(ctx, l, op, pod, note)
 		if deleted {
 			hac.reached(ctx, op.progress, op.pvs, MilestonePodDeleted)
 		}
 		return err
 	})
+	return errors.Join(gracefulErr, forcedErr)
 }
 
 // removePod marks a pod Failed and deletes it.

@@ -14,7 +14,8 @@ import (
 
 // A lost rack may have nodes without a pod to move. Until Kubernetes notices, the scheduler would send successors there.
 
-// WithSilentNodes lets a move also hold the nodes that neither renew their Leases nor answer.
+// WithSilentNodes lets a move also hold the nodes that neither renew their Leases nor answer. An operator's
+// pod on such a node gets no time to step down.
 func WithSilentNodes(list func() []string) Option {
 	return func(hac *HAController) { hac.silentNodes = list }
 }

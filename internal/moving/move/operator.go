@@ -2,10 +2,14 @@ package move
 
 import (
 	"strings"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
+
+// StepDownTime is how long an operator's fenced pod is Terminating before its force deletion, if it may still run.
+const StepDownTime = 15 * time.Second
 
 // OperatorGroup returns the API group of a pod's controller if an operator serves it, or "". Only that operator
 // creates the pod's successor.

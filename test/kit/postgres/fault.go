@@ -21,6 +21,7 @@ const (
 	PowerOff    Fault = "power-off"
 	Partition   Fault = "partition"
 	DeadKubelet Fault = "dead kubelet"
+	HungKubelet Fault = "hung kubelet"
 	Freeze      Fault = "freeze"
 	// Suspend needs the rig's option VCenter.
 	Suspend Fault = "suspension"
@@ -53,6 +54,8 @@ func (fault Fault) Steps(world *rig.Rig, node string, volumes ...string) (inject
 		return m.Partition, m.Reconnect
 	case DeadKubelet:
 		return m.KillKubelet, m.StartKubelet
+	case HungKubelet:
+		return m.PauseKubelet, m.ContinueKubelet
 	case Freeze:
 		return m.Freeze, m.Thaw
 	case Suspend:

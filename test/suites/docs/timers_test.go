@@ -170,6 +170,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"unmount grace":        {in("pkg/failover/leftover", "idleGrace"), in("pkg/failover/leftover", "flushGrace")},
 		"destination wait":     {in("pkg/failover/destination", "overdueWait")},
 		"eviction wait":        {in("pkg/hacontroller/podname", "deletionTimeout"), perPod},
+		"step-down time":       {move.StepDownTime},
 		"replacement delay":    {move.NoProgress.Deadline().After},
 		"suspect time":         {flag("suspect-for"), in("pkg/health/config", "DefaultSuspectMax")},
 		"cooldown":             {flag("storm-cooldown"), in("internal/moving/budget/breaker", "maxPause")},

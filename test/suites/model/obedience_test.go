@@ -39,6 +39,7 @@ var premises = map[string]func(*machine) bool{
 	"once you have seen that the machine is off":                 func(m *machine) bool { return !m.on },
 	"if the machine is gone for good":                            func(*machine) bool { return false },
 	"if it is an operator whose only pod was on the failed node": func(*machine) bool { return false },
+	"if it waits for the old containers to stop":                 func(*machine) bool { return false },
 	"if it cannot boot":                                          func(m *machine) bool { return !m.hasPower() },
 	"once it is clean":                                           func(m *machine) bool { return len(m.runs) == 0 && m.neverUnmounts == "" },
 }

@@ -52,6 +52,7 @@ func TestCloudNativePGCommitsAgainAfterEachFault(t *testing.T) {
 		{name: "lost-path", fault: postgres.LostPath},
 		{name: "pulled-cord", fault: postgres.PowerOff},
 		{name: "dead-kubelet", fault: postgres.DeadKubelet},
+		{name: "hung-kubelet", fault: postgres.HungKubelet},
 		{name: "operator-too", fault: postgres.PowerOff, withOperator: true},
 	} {
 		for range *rounds {
