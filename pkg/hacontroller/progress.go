@@ -68,6 +68,8 @@ type progress struct {
 	deletedInOldBoot bool
 	// removingSince is when the pods were first due to be deleted by force.
 	removingSince time.Time
+	// steppingDownSince is when each pod's time to step down began.
+	steppingDownSince map[types.UID]time.Time
 	// queuedPods is the largest number of pods that Kubernetes may have been deleting at once.
 	queuedPods int
 
@@ -166,7 +168,8 @@ func (hac *HAController) progressOf(key progressKey, received time.Time) *progre
 		p = &progress{
 			node: key.node, received: received,
 			podNames: sets.New[string](), claims: sets.New[string](),
-			seen: map[string]time.Duration{}, evictions: map[types.UID]eviction{}, fences: map[types.UID]*fencing{},
+			steppingDownSince: map[types.UID]time.Time{},
+			seen:              map[string]time.Duration{}, evictions: map[types.UID]eviction{}, fences: map[types.UID]*fencing{},
 		}
 		hac.progress[key] = p
 	}

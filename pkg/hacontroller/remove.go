@@ -31,20 +31,22 @@ func (hac *HAController) removePods(ctx context.Context, l *live, op *operation)
 	deletions := hac.deletionsOn(l, op)
 	var steppingDown, due []*v1.Pod
 	for _, pod := range op.pods {
-		switch wait, stepDown := deletions.wait(pod), hac.timeToStepDown(l, op, pod); {
+		switch wait := deletions.wait(pod); {
 		case move.IsForced(pod):
 		case wait > 0:
 			klog.FromContext(ctx).V(2).Info("Waiting for Kubernetes' own deletion of a pod", "pod", klog.KObj(pod), "atMost", wait)
 			op.next.wait = min(cmp.Or(op.next.wait, wait), wait)
-		case stepDown > 0:
-			steppingDown = append(steppingDown, pod)
-			op.next.wait = min(cmp.Or(op.next.wait, stepDown), stepDown)
 		default:
+			if stepDown := hac.timeToStepDown(l, op, pod); stepDown > 0 {
+				steppingDown = append(steppingDown, pod)
+				op.next.wait = min(cmp.Or(op.next.wait, stepDown), stepDown)
+				continue
+			}
 			due = append(due, pod)
 		}
 	}
 	op.outdated = len(due) > 0
-	gracefulErr := forEach(ctx, hac.metrics, steppingDown, func(pod *v1.Pod) error { return hac.beginTermination(ctx, pod) })
+	gracefulErr := forEach(ctx, hac.metrics, steppingDown, func(pod *v1.Pod) error { return hac.beginTermination(ctx, op, pod) })
 	forcedErr := forEach(ctx, hac.metrics, due, func(pod *v1.Pod) error {
 		deleted, err := hac.removePod(ctx, l, op, pod, note)
 		if deleted {
@@ -61,7 +63,7 @@ func (hac *HAController) removePod(ctx context.Context, l *live, op *operation, 
 		// The garbage collector would delete a Failed pod by name. The version proves that it has not marked this one.
 		return hac.forceDelete(ctx, pod, &pod.ResourceVersion, note)
 	}
-	if err := hac.markFailed(ctx, op, pod); err != nil {
+	if err := hac.markDisrupted(ctx, op, pod, v1.PodFailed); err != nil {
 		return false, err
 	}
 	deleted, err = hac.forceDelete(ctx, pod, nil, note)
@@ -74,13 +76,13 @@ func (hac *HAController) removePod(ctx context.Context, l *live, op *operation, 
 	return deleted, err
 }
 
-// markFailed reports the disruption to the owner of an unfinished pod. This is a courtesy: if the
+// markDisrupted reports the disruption to the owner of an unfinished pod. This is a courtesy: if the
 // update is not permitted, the pod is still deleted.
-func (hac *HAController) markFailed(ctx context.Context, op *operation, pod *v1.Pod) error {
+func (hac *HAController) markDisrupted(ctx context.Context, op *operation, pod *v1.Pod, phase v1.PodPhase) error {
 	if kube.Finished(pod) {
 		return nil
 	}
-	err := hac.failPod(ctx, pod, op.describeFailure())
+	err := hac.patchDisruption(ctx, pod, phase, op.describeFailure())
 	switch {
 	case err == nil, apierrors.IsNotFound(err):
 		return nil
@@ -91,14 +93,13 @@ func (hac *HAController) markFailed(ctx context.Context, op *operation, pod *v1.
 	return fmt.Errorf("marking pod %s as disrupted: %w", move.PodName(pod), err)
 }
 
-// failPod marks the pod Failed, so that Jobs and other owners see a disruption
-// and not a pod that vanished. The version is a precondition: the pod may have
-// succeeded since it was read.
-func (hac *HAController) failPod(ctx context.Context, pod *v1.Pod, message string) error {
+// patchDisruption sets the pod's phase and its DisruptionTarget condition, so that Jobs and other owners see a
+// disruption and not a pod that vanished. The version is a precondition: the pod may have succeeded since it was read.
+func (hac *HAController) patchDisruption(ctx context.Context, pod *v1.Pod, phase v1.PodPhase, message string) error {
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{"uid": pod.UID, "resourceVersion": pod.ResourceVersion},
 		"status": map[string]any{
-			"phase": v1.PodFailed,
+			"phase": phase,
 			"conditions": []v1.PodCondition{{
 				Type:               v1.DisruptionTarget,
 				Status:             v1.ConditionTrue,

@@ -55,6 +55,7 @@ func TestDeniedGracefulDeletionDoesNotKeepAFencedPod(t *testing.T) {
 		s.failover()
 		advance(2 * move.StepDownTime)
 		s.stop()
+		s.wantWrites(2, "patch pods/status") // as disrupted, and then as Failed
 		s.exists("p", false)
 	})
 }
@@ -70,4 +71,18 @@ func TestPodsWithNothingToStepDownFromAreDeletedAtOnce(t *testing.T) {
 			s.exists("p", false)
 		})
 	}
+}
+
+func TestTimeToStepDownIsNotUsedUpByAWaitForKubernetes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := fullNode(t, false)
+		s.changePod(func(p *v1.Pod) { p.OwnerReferences = anOperatorsPod("p").OwnerReferences })
+		s.taintNoExecute("example.com/broken")
+		s.signal("a")
+		s.wantPodFor(2 * move.StepDownTime)
+		s.changePod(markedForEviction, deletedGracefully)
+		s.wantPodFor(move.StepDownTime - time.Second)
+		advance(2 * time.Second)
+		s.exists("p", false)
+	})
 }
