@@ -222,6 +222,9 @@ func (t *Tracker) moveOf(o *outage, moves []move.Progress) (best move.Progress, 
 		if !slices.Contains(m.Pods, move.PodName(o.pod)) && !t.uses(o.pod, m.Volumes...) {
 			continue
 		}
+		if m.Why.Reason == move.InProgress && best.Step == status.Deleting {
+			continue // the plan only knows that the fence has begun, and the move is past it
+		}
 		if m.Why.Reason != "" || m.Message != "" {
 			return m, true
 		}
