@@ -21,7 +21,7 @@ import (
 
 // timeToStepDown returns how much longer a fenced pod stays before it is force-deleted. The first call starts that time.
 func (hac *HAController) timeToStepDown(l *live, op *operation, pod *v1.Pod) time.Duration {
-	if move.OperatorGroup(pod) == "" || pod.Status.Phase != v1.PodRunning || !hac.mayRunWithoutKubelet(l, op) {
+	if move.OperatorGroup(pod) == "" || !move.HasStarted(pod) || !hac.mayRunWithoutKubelet(l, op) {
 		return 0
 	}
 	since := cmp.Or(op.progress.steppingDownSince[pod.UID], hac.clock.Now())
@@ -43,7 +43,7 @@ func (hac *HAController) beginTermination(ctx context.Context, op *operation, po
 	// Without the condition, the deletion would look like a scale-down, and status would end the pod's outage.
 	// It is set only once, because each change of the pod causes another reconcile.
 	if !kube.IsMarkedForDeletion(pod) {
-		if err := hac.markDisrupted(ctx, op, pod, v1.PodRunning); err != nil {
+		if err := hac.markDisrupted(ctx, op, pod, pod.Status.Phase); err != nil {
 			return err
 		}
 	}
