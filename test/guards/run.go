@@ -262,18 +262,37 @@ func binary(dir, pkg string) string {
 
 // test runs compiled tests without this guard, beside a copy of the package's testdata.
 func (r *runner) test(ctx context.Context, dir, pkg, names, out string, timeout time.Duration) (log []byte, err error) {
-	cwd, err := os.MkdirTemp(dir, "run")
+	scratch, err := os.MkdirTemp(dir, "run")
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = os.RemoveAll(cwd) }()
-	err = os.CopyFS(filepath.Join(cwd, "testdata"), os.DirFS(filepath.Join(r.root, pkg, "testdata")))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	defer func() { _ = os.RemoveAll(scratch) }()
+	cwd, err := r.layOut(scratch, pkg)
+	if err != nil {
 		return nil, err
 	}
 	cmd := exec.CommandContext(ctx, binary(dir, pkg), "-test.v", "-test.count=1", "-test.timeout="+timeout.String(), "-test.run=^("+names+")$")
 	cmd.Dir, cmd.Env = cwd, append(os.Environ(), outVariable+"="+out)
 	return cmd.CombinedOutput()
+}
+
+// layOut creates the folder in which a package's tests run, with a copy of its testdata. The chart and the docs have
+// the same relative paths as in the repository, because some tests read them.
+func (r *runner) layOut(scratch, pkg string) (cwd string, _ error) {
+	cwd = filepath.Join(scratch, pkg)
+	if err := os.MkdirAll(cwd, 0o700); err != nil {
+		return "", err
+	}
+	for _, name := range []string{"deploy", "docs"} {
+		if err := os.Symlink(filepath.Join(r.root, name), filepath.Join(scratch, name)); err != nil {
+			return "", err
+		}
+	}
+	err := os.CopyFS(filepath.Join(cwd, "testdata"), os.DirFS(filepath.Join(r.root, pkg, "testdata")))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", err
+	}
+	return cwd, nil
 }
 
 var failureLine = regexp.MustCompile(`^ *(--- FAIL|[a-z0-9_]+_test\.go:|panic:)`)
