@@ -64,8 +64,8 @@ func (r *fixture) wantUnmountableOn(want string) {
 
 func TestAnyVolumeThatCannotMountOnAFencedNodeIsAReport(t *testing.T) {
 	for name, tc := range map[string]struct {
-		beside        []runtime.Object
-		unmountableOn string
+		beside []runtime.Object
+		blamed string
 	}{
 		"the node is empty":               {nil, "n1"},
 		"it uses another storage cluster": {[]runtime.Object{runningPod("far")}, "n1"},
@@ -76,7 +76,10 @@ func TestAnyVolumeThatCannotMountOnAFencedNodeIsAReport(t *testing.T) {
 			run(t, nil, afterAFence(tc.beside...), func(r *fixture) {
 				r.waitIntervals(4)
 				r.wantVerdicts(confirmedOnN1)
-				r.wantUnmountableOn(tc.unmountableOn)
+				r.wantUnmountableOn(tc.blamed)
+				if got := r.failedNodes("pv"); got != tc.blamed {
+					t.Errorf("failed on %q, want %q", got, tc.blamed)
+				}
 			})
 		})
 	}
