@@ -32,8 +32,12 @@ type budgetKey struct{ namespace, key, value string }
 type budgetIndex map[budgetKey][]*budget
 
 func (s *Surveyor) listBudgets() budgetIndex {
+	return indexBudgets(list[policyv1.PodDisruptionBudget](s.cfg.Budgets.GetStore()))
+}
+
+func indexBudgets(pdbs []*policyv1.PodDisruptionBudget) budgetIndex {
 	index := budgetIndex{}
-	for _, pdb := range list[policyv1.PodDisruptionBudget](s.cfg.Budgets.GetStore()) {
+	for _, pdb := range pdbs {
 		selector, err := metav1.LabelSelectorAsSelector(pdb.Spec.Selector)
 		if err != nil {
 			continue // it selects no pod

@@ -39,6 +39,8 @@ type changes struct {
 	mu     sync.Mutex
 	byNode map[string]change
 	count  int
+	// budgets have changed, and their nodes are not in byNode yet. There is one for each namespace and selector.
+	budgets map[string]*policyv1.PodDisruptionBudget
 }
 
 // change is why a node waits for a forecast.
@@ -78,6 +80,23 @@ func (c *changes) pop(limit int) []string {
 	return nodes
 }
 
+func (c *changes) addBudget(b *policyv1.PodDisruptionBudget) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.budgets == nil {
+		c.budgets = map[string]*policyv1.PodDisruptionBudget{}
+	}
+	c.budgets[b.Namespace+"/"+b.Spec.Selector.String()] = b
+}
+
+func (c *changes) popBudgets() []*policyv1.PodDisruptionBudget {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	budgets := slices.Collect(maps.Values(c.budgets))
+	clear(c.budgets)
+	return budgets
+}
+
 func (c *changes) len() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -88,6 +107,25 @@ func (c *changes) clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clear(c.byNode)
+	clear(c.budgets)
+}
+
+// noteBudgets outdates the nodes of the pods that the changed budgets select. The cache cannot find pods by their
+// labels, so one pass over the pods serves all these budgets.
+func (s *Surveyor) noteBudgets() {
+	index := indexBudgets(s.changes.popBudgets())
+	if len(index) == 0 {
+		return
+	}
+	selected := map[*budget][]*v1.Pod{}
+	for _, pod := range list[v1.Pod](s.pods) {
+		for _, b := range index.budgetsOf(pod) {
+			selected[b] = append(selected[b], pod)
+		}
+	}
+	for _, pods := range selected {
+		s.changes.add(sets.New(nodesOf(pods...)...).UnsortedList()...)
+	}
 }
 
 // noteBreaker outdates all forecasts if the circuit breaker has changed, which no object shows.
@@ -129,7 +167,8 @@ func (s *Surveyor) update(ctx context.Context) (updated bool) {
 	return true
 }
 
-// watchChanges notes the nodes that each change of an object concerns.
+// watchChanges notes the nodes that each change of an object concerns. A handler must not read all pods to find a
+// few, because a new leader gets an event for each StatefulSet and each budget of the cluster.
 func (s *Surveyor) watchChanges() error {
 	core, storage := s.cfg.Informers.Core().V1(), s.cfg.Informers.Storage().V1()
 	pods := core.Pods().Informer()
@@ -137,18 +176,19 @@ func (s *Surveyor) watchChanges() error {
 	if err != nil {
 		return err
 	}
-	ofClaim := func(key string) []string { return nodesOf(podsOfClaim(key)...) }
-	ofPods := func(namespace string, selector labels.Selector) []string {
-		selected, _ := core.Pods().Lister().Pods(namespace).List(selector) // listers do not fail
-		return nodesOf(selected...)
+	podsOfSet, err := kube.NewCompactIndex(pods, "survey/statefulset", statefulSetKeys)
+	if err != nil {
+		return err
 	}
-	ofNamespace := func(name string) []string { return ofPods(name, labels.Everything()) }
-	ofSelector := func(namespace string, s *metav1.LabelSelector) []string {
-		selector, err := metav1.LabelSelectorAsSelector(s)
-		if err != nil {
-			return nil // it selects no pod
-		}
-		return ofPods(namespace, selector)
+	ofClaim := func(key string) []string { return nodesOf(podsOfClaim(key)...) }
+	ofSet := func(set *appsv1.StatefulSet) []string { return nodesOf(podsOfSet(set.Namespace + "/" + set.Name)...) }
+	ofNamespace := func(ns *v1.Namespace) []string {
+		all, _ := core.Pods().Lister().Pods(ns.Name).List(labels.Everything()) // listers do not fail
+		return nodesOf(all...)
+	}
+	ofBudget := func(b *policyv1.PodDisruptionBudget) []string {
+		s.changes.addBudget(b)
+		return nil // noteBudgets finds them before the next update
 	}
 	return errors.Join(
 		watch(s, pods, anyChange, func(pod *v1.Pod) []string { return nodesOf(pod) }),
@@ -157,12 +197,20 @@ func (s *Surveyor) watchChanges() error {
 		watch(s, storage.VolumeAttachments().Informer(), anyChange, func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} }),
 		watch(s, core.PersistentVolumeClaims().Informer(), anyChange, func(c *v1.PersistentVolumeClaim) []string { return ofClaim(c.Namespace + "/" + c.Name) }),
 		watch(s, core.PersistentVolumes().Informer(), anyChange, func(pv *v1.PersistentVolume) []string { return ofClaim(claimOf(pv)) }),
-		watch(s, core.Namespaces().Informer(), metadataChanged, func(ns *v1.Namespace) []string { return ofNamespace(ns.Name) }),
-		watch(s, s.cfg.StatefulSets, metadataChanged, func(set *appsv1.StatefulSet) []string { return ofNamespace(set.Namespace) }),
-		watch(s, s.cfg.Budgets, anyChange, func(b *policyv1.PodDisruptionBudget) []string { return ofSelector(b.Namespace, b.Spec.Selector) }),
+		watch(s, core.Namespaces().Informer(), metadataChanged, ofNamespace),
+		watch(s, s.cfg.StatefulSets, metadataChanged, ofSet),
+		watch(s, s.cfg.Budgets, anyChange, ofBudget),
 		watch(s, storage.StorageClasses().Informer(), anyChange, func(*storagev1.StorageClass) []string { return s.nodes.ListKeys() }),
 		watch(s, storage.CSIDrivers().Informer(), anyChange, func(*storagev1.CSIDriver) []string { return s.nodes.ListKeys() }),
 	)
+}
+
+// statefulSetKeys returns the "namespace/name" of the pod's StatefulSet, if it has one.
+func statefulSetKeys(pod *v1.Pod) []string {
+	if set := move.StatefulSetOf(pod); set.Name != "" {
+		return []string{set.String()}
+	}
+	return nil
 }
 
 // watch does nothing on a standby, or between the frequent surveys of a small cluster.

@@ -2,11 +2,14 @@ package survey
 
 import (
 	"fmt"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -33,6 +36,11 @@ func (f *fixture) startLarge() *atomic.Int64 {
 	return &forecasts
 }
 
+// budgetOf allows no eviction of the pods of a StatefulSet, and has its name.
+func budgetOf(set string) *pdb {
+	return aBudget(2, 2, func(b *pdb) { b.Name, b.Spec.Selector.MatchLabels["app"] = set, set })
+}
+
 func TestChangeShowsLongBeforeTheNextSurvey(t *testing.T) {
 	optedOut := map[string]string{volume.ScopeKey: "disabled"}
 	for name, c := range map[string]struct {
@@ -47,6 +55,10 @@ func TestChangeShowsLongBeforeTheNextSurvey(t *testing.T) {
 		"a namespace": {func(f *fixture) {
 			fakeapi.Edit(f.api, "", namespace, func(ns *v1.Namespace) { ns.Labels = optedOut })
 		}, []string{"db-0 Blocked OptedOut", "db-1 Blocked OptedOut"}},
+		"a StatefulSet": {func(f *fixture) {
+			f.api.Add(&appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "db", Labels: optedOut}})
+		}, []string{"db-0 Blocked OptedOut", "db-1 Blocked OptedOut"}},
+		"a budget": {func(f *fixture) { f.api.Add(budgetOf("db")) }, []string{"db-0 Blocked DisruptionBudget", "db-1 Blocked DisruptionBudget"}},
 		"a node": {func(f *fixture) {
 			fakeapi.Edit(f.api, "", "n1", func(node *v1.Node) { metav1.SetMetaDataAnnotation(&node.ObjectMeta, volume.AnnotationPaused, "repair") })
 		}, []string{"db-0 Moves", "db-1 Blocked Paused"}},
@@ -65,11 +77,69 @@ func TestChangeShowsLongBeforeTheNextSurvey(t *testing.T) {
 	}
 }
 
+func TestPodsThatABudgetNoLongerHoldsGetANewForecast(t *testing.T) {
+	edit := func(change func(*pdb)) func(*fixture) {
+		return func(f *fixture) { fakeapi.Edit(f.api, namespace, "db", change) }
+	}
+	for name, change := range map[string]func(*fixture){
+		"it is deleted":         func(f *fixture) { fakeapi.Delete[pdb](f.api, namespace, "db") },
+		"it selects other pods": edit(func(b *pdb) { b.Spec = budgetOf("other").Spec }),
+		"it loses its selector": edit(func(b *pdb) { b.Spec.Selector = nil }),
+		"it has a pod to spare": edit(func(b *pdb) { b.Status = aBudget(3, 2).Status }),
+	} {
+		run(t, name, func(t *testing.T, f *fixture) {
+			f.api.Add(budgetOf("db"))
+			f.startLarge()
+			want(t, f.report(Query{}).Pods, lostPath, "Blocked DisruptionBudget", "Blocked DisruptionBudget")
+			change(f)
+			advance(minUpdateInterval)
+			want(t, f.report(Query{}).Pods, lostPath, "Moves", "Moves")
+		})
+	}
+}
+
+// A list of the other pods takes at least a pointer for each, so the allocated bytes show whether a change makes one.
+func TestCostOfAChangeDoesNotGrowWithOtherPods(t *testing.T) {
+	const objects, others, pointer = 50, 1000, 8
+	for kind, add := range map[string]func(*fixture, metav1.ObjectMeta){
+		"StatefulSet": func(f *fixture, meta metav1.ObjectMeta) { f.api.Add(&appsv1.StatefulSet{ObjectMeta: meta}) },
+		"budget":      func(f *fixture, meta metav1.ObjectMeta) { f.api.Add(budgetOf(meta.Name)) },
+		"claim":       func(f *fixture, meta metav1.ObjectMeta) { f.api.Add(&v1.PersistentVolumeClaim{ObjectMeta: meta}) },
+		"namespace": func(f *fixture, meta metav1.ObjectMeta) {
+			f.api.Add(&v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: meta.Name}})
+		},
+	} {
+		t.Run(kind, func(t *testing.T) {
+			bytesAmong := func(pods int) uint64 {
+				var before, after runtime.MemStats
+				synctest.Test(t, func(t *testing.T) {
+					f := newFixture(t)
+					for i := range pods {
+						f.api.Add(&v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: fmt.Sprint("web-", i)}})
+					}
+					f.startLarge()
+					runtime.ReadMemStats(&before)
+					for i := range objects {
+						add(f, metav1.ObjectMeta{Namespace: namespace, Name: fmt.Sprint("new", i)})
+					}
+					advance(minUpdateInterval)
+					runtime.ReadMemStats(&after)
+				})
+				return (after.TotalAlloc - before.TotalAlloc) / objects
+			}
+			if alone, crowded := bytesAmong(0), bytesAmong(others); crowded >= alone+pointer*others {
+				t.Errorf("a change allocates %d bytes among %d other pods, and %d without them", crowded, others, alone)
+			}
+		})
+	}
+}
+
 func TestNodeThatHasNotChangedGetsNoNewForecast(t *testing.T) {
 	run(t, "", func(t *testing.T, f *fixture) {
 		forecasts := f.startLarge()
 		fakeapi.Edit(f.api, "", "n0", func(node *v1.Node) { node.Status.Conditions[0].LastHeartbeatTime = metav1.Now() })
 		f.addPod("db-2", "n1", nil)
+		f.api.Add(&appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "other"}}, budgetOf("other"))
 		if advance(time.Hour); forecasts.Load() != 0 {
 			t.Errorf("%d forecasts of n0", forecasts.Load())
 		}

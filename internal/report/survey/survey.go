@@ -206,7 +206,9 @@ func (s *Surveyor) updateFor(ctx context.Context, pause time.Duration) {
 			return
 		case <-due:
 		}
-		if s.noteBreaker(); s.needsSurvey() {
+		s.noteBreaker()
+		s.noteBudgets()
+		if s.needsSurvey() {
 			s.broughtForward = s.cfg.Clock.Now()
 			return
 		}
