@@ -31,10 +31,9 @@ Where only the node monitors notice:
 
 // Result is failover.json.
 type Result struct {
-	Started        time.Time `json:"started"`
-	CPUs           int       `json:"cpus"`
-	ConfirmSeconds float64   `json:"confirmSeconds"`
-	Phases         []*Phase  `json:"phases"`
+	Started time.Time `json:"started"`
+	CPUs    int       `json:"cpus"`
+	Phases  []*Phase  `json:"phases"`
 }
 
 // Phase is what was measured in one world.
@@ -108,7 +107,7 @@ func (p *Phase) print(w io.Writer) {
 
 // printBars prints each bar's result.
 func (r *Result) printBars(w io.Writer) {
-	_, _ = fmt.Fprintf(w, "\nBars, on %d CPUs with --health-confirm-after=%gs:\n", r.CPUs, r.ConfirmSeconds)
+	_, _ = fmt.Fprintf(w, "\nBars, on %d CPUs:\n", r.CPUs)
 	for _, p := range r.Phases {
 		for _, b := range p.Bars {
 			verdict := "met"

@@ -80,7 +80,7 @@ func run(ctx context.Context, o options) error {
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
 	}
-	result := &Result{Started: time.Now(), CPUs: runtime.NumCPU(), ConfirmSeconds: confirmAfter.Seconds()}
+	result := &Result{Started: time.Now(), CPUs: runtime.NumCPU()}
 	phases, err := o.phases()
 	if err != nil {
 		return err

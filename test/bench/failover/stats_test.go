@@ -65,7 +65,7 @@ func measured(slowest int) *Result {
 	asked := at(-20)
 	p := &Phase{Name: "sequence", Failovers: []Sample{sampleOf(0, 1040, 1800), sampleOf(0, slowest, 1900)}, Drains: []Sample{{Asked: &asked, Accepted: at(0), Attached: at(700)}}}
 	p.summarize(volumeRows, sequencePhase(2).bars)
-	return &Result{CPUs: 2, ConfirmSeconds: 1, Phases: []*Phase{p}}
+	return &Result{CPUs: 2, Phases: []*Phase{p}}
 }
 
 func TestReport(t *testing.T) {
