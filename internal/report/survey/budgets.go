@@ -3,6 +3,7 @@ package survey
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -24,7 +25,7 @@ type budget struct {
 	selector labels.Selector
 }
 
-// budgetKey is a namespace, and a label that all pods of a budget have, if there is one.
+// budgetKey is a namespace, and a label of its pods. It has no label for the budgets that require no value of one.
 type budgetKey struct{ namespace, key, value string }
 
 // budgetIndex finds the PodDisruptionBudgets that may select a pod, without a comparison with all those of its
@@ -42,19 +43,35 @@ func indexBudgets(pdbs []*policyv1.PodDisruptionBudget) budgetIndex {
 		if err != nil {
 			continue // it selects no pod
 		}
-		at := budgetKey{namespace: pdb.Namespace}
-		requirements, _ := selector.Requirements()
-		for _, r := range requirements {
-			if r.Operator() != selection.Equals {
-				continue
-			}
-			if label := (budgetKey{pdb.Namespace, r.Key(), r.ValuesUnsorted()[0]}); at.key == "" || len(index[label]) < len(index[at]) {
-				at = label
-			}
+		b := &budget{pdb, selector}
+		for _, key := range index.keysFor(b) {
+			index[key] = append(index[key], b)
 		}
-		index[at] = append(index[at], &budget{pdb, selector})
 	}
 	return index
+}
+
+// keysFor returns keys of which each pod of the budget has exactly one. Of the labels that the selector requires, it
+// takes the one that has the fewest budgets so far.
+func (index budgetIndex) keysFor(b *budget) []budgetKey {
+	best, fewest := []budgetKey{{namespace: b.Namespace}}, math.MaxInt
+	requirements, _ := b.selector.Requirements()
+	for _, r := range requirements {
+		if r.Operator() != selection.Equals && r.Operator() != selection.In {
+			continue
+		}
+		var keys []budgetKey
+		others := 0
+		for value := range r.Values() {
+			key := budgetKey{b.Namespace, r.Key(), value}
+			keys = append(keys, key)
+			others += len(index[key])
+		}
+		if others < fewest {
+			best, fewest = keys, others
+		}
+	}
+	return best
 }
 
 // budgetsOf returns those that the API server consults before it evicts the pod.

@@ -45,7 +45,12 @@ func TestBudgets(t *testing.T) {
 		override bool
 		want     []string
 	}{
-		"one to spare":                  {budgets: []*pdb{aBudget(3, 2)}, want: []string{moves}},
+		"one to spare": {budgets: []*pdb{aBudget(3, 2)}, want: []string{moves}},
+		"one of several values, which is named twice": {budgets: []*pdb{aBudget(1, 1, func(b *pdb) {
+			b.Spec.Selector = &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{
+				{Key: "app", Operator: metav1.LabelSelectorOpIn, Values: []string{"cache", "db", "db"}},
+			}}
+		})}, want: []string{denied}},
 		"none to spare":                 {budgets: []*pdb{aBudget(1, 1)}, want: []string{denied}},
 		"the only pod may turn unready": {budgets: []*pdb{aBudget(1, 0)}, want: []string{denied}},
 		"the only pod, AlwaysAllow":     {budgets: []*pdb{aBudget(1, 0, always)}, want: []string{moves}},

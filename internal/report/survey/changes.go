@@ -111,21 +111,29 @@ func (c *changes) clear() {
 }
 
 // noteBudgets outdates the nodes of the pods that the changed budgets select. The cache cannot find pods by their
-// labels, so one pass over the pods serves all these budgets.
+// labels, so the budgets of a namespace share one pass over its pods.
 func (s *Surveyor) noteBudgets() {
 	index := indexBudgets(s.changes.popBudgets())
-	if len(index) == 0 {
-		return
+	namespaces := sets.New[string]()
+	for key := range index {
+		namespaces.Insert(key.namespace)
 	}
 	selected := map[*budget][]*v1.Pod{}
-	for _, pod := range list[v1.Pod](s.pods) {
-		for _, b := range index.budgetsOf(pod) {
-			selected[b] = append(selected[b], pod)
+	for namespace := range namespaces {
+		for _, pod := range s.podsIn(namespace) {
+			for _, b := range index.budgetsOf(pod) {
+				selected[b] = append(selected[b], pod)
+			}
 		}
 	}
 	for _, pods := range selected {
 		s.changes.add(sets.New(nodesOf(pods...)...).UnsortedList()...)
 	}
+}
+
+func (s *Surveyor) podsIn(namespace string) []*v1.Pod {
+	pods, _ := s.cfg.Informers.Core().V1().Pods().Lister().Pods(namespace).List(labels.Everything()) // listers do not fail
+	return pods
 }
 
 // noteBreaker outdates all forecasts if the circuit breaker has changed, which no object shows.
@@ -182,10 +190,7 @@ func (s *Surveyor) watchChanges() error {
 	}
 	ofClaim := func(key string) []string { return nodesOf(podsOfClaim(key)...) }
 	ofSet := func(set *appsv1.StatefulSet) []string { return nodesOf(podsOfSet(set.Namespace + "/" + set.Name)...) }
-	ofNamespace := func(ns *v1.Namespace) []string {
-		all, _ := core.Pods().Lister().Pods(ns.Name).List(labels.Everything()) // listers do not fail
-		return nodesOf(all...)
-	}
+	ofNamespace := func(ns *v1.Namespace) []string { return nodesOf(s.podsIn(ns.Name)...) }
 	ofBudget := func(b *policyv1.PodDisruptionBudget) []string {
 		s.changes.addBudget(b)
 		return nil // noteBudgets finds them before the next update

@@ -104,7 +104,10 @@ func TestCostOfAChangeDoesNotGrowWithOtherPods(t *testing.T) {
 	for kind, add := range map[string]func(*fixture, metav1.ObjectMeta){
 		"StatefulSet": func(f *fixture, meta metav1.ObjectMeta) { f.api.Add(&appsv1.StatefulSet{ObjectMeta: meta}) },
 		"budget":      func(f *fixture, meta metav1.ObjectMeta) { f.api.Add(budgetOf(meta.Name)) },
-		"claim":       func(f *fixture, meta metav1.ObjectMeta) { f.api.Add(&v1.PersistentVolumeClaim{ObjectMeta: meta}) },
+		"budget with an expression": func(f *fixture, meta metav1.ObjectMeta) {
+			f.api.Add(aBudget(2, 2, func(b *pdb) { b.Spec.Selector = must(metav1.ParseToLabelSelector("app in (" + meta.Name + ")")) }))
+		},
+		"claim": func(f *fixture, meta metav1.ObjectMeta) { f.api.Add(&v1.PersistentVolumeClaim{ObjectMeta: meta}) },
 		"namespace": func(f *fixture, meta metav1.ObjectMeta) {
 			f.api.Add(&v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: meta.Name}})
 		},

@@ -206,14 +206,13 @@ func (s *Surveyor) updateFor(ctx context.Context, pause time.Duration) {
 			return
 		case <-due:
 		}
-		s.noteBreaker()
-		s.noteBudgets()
-		if s.needsSurvey() {
+		if s.noteBreaker(); s.needsSurvey() {
 			s.broughtForward = s.cfg.Clock.Now()
 			return
 		}
 		began := s.cfg.Clock.Now()
 		_ = runner.Recover(klog.FromContext(ctx), nil, func() error { // it logs the panic
+			s.noteBudgets()
 			if s.update(ctx) {
 				s.recordForecasts(s.last.Load())
 			}
