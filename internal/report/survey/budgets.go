@@ -25,7 +25,7 @@ type budget struct {
 	selector labels.Selector
 }
 
-// budgetKey is a namespace, and a label of its pods. It has no label for the budgets that require no value of one.
+// budgetKey is a namespace, and a pod label. The label is empty for a budget whose selector has neither = nor In.
 type budgetKey struct{ namespace, key, value string }
 
 // budgetIndex finds the PodDisruptionBudgets that may select a pod, without a comparison with all those of its
@@ -51,8 +51,8 @@ func indexBudgets(pdbs []*policyv1.PodDisruptionBudget) budgetIndex {
 	return index
 }
 
-// keysFor returns keys of which each pod of the budget has exactly one. Of the labels that the selector requires, it
-// takes the one that has the fewest budgets so far.
+// keysFor returns where to index a budget: under each allowed value of one label that its selector requires.
+// It picks the label that has the fewest budgets so far.
 func (index budgetIndex) keysFor(b *budget) []budgetKey {
 	best, fewest := []budgetKey{{namespace: b.Namespace}}, math.MaxInt
 	requirements, _ := b.selector.Requirements()

@@ -118,16 +118,14 @@ func (s *Surveyor) noteBudgets() {
 	for key := range index {
 		namespaces.Insert(key.namespace)
 	}
-	selected := map[*budget][]*v1.Pod{}
 	for namespace := range namespaces {
+		nodes := sets.New[string]()
 		for _, pod := range s.podsIn(namespace) {
-			for _, b := range index.budgetsOf(pod) {
-				selected[b] = append(selected[b], pod)
+			if len(index.budgetsOf(pod)) > 0 {
+				nodes.Insert(nodesOf(pod)...)
 			}
 		}
-	}
-	for _, pods := range selected {
-		s.changes.add(sets.New(nodesOf(pods...)...).UnsortedList()...)
+		s.changes.add(nodes.UnsortedList()...)
 	}
 }
 
