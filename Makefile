@@ -213,7 +213,7 @@ UNITS = $$($(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{e
 unit: $(BIN)/gotestsum $(if $(RACE),race) ## Unit tests; RACE=1 with the race detector (a C compiler); PKGS=./pkg/x TESTFLAGS="-run TestX"
 	$(if $(RACE),,CGO_ENABLED=0) $(call report,unit,pkgname-and-test-fails) $(if $(RACE),-race) -vet=off -timeout 30m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(UNITS),$(PKGS))
 
-# With the race detector the model takes 20 minutes and more than 13 GiB, so only make integration runs it that way.
+# With the race detector the model takes up to 35 minutes and 19 GiB, so only make integration runs it that way.
 .PHONY: model model-quick model-slow
 model: ## The whole program against a model of a cluster, in virtual time; TESTFLAGS="-run TestX"
 model-slow: ## The model's slowest tests, which make test does not run
