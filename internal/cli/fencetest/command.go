@@ -52,7 +52,7 @@ const help = `test creates a scratch claim of a StorageClass and a pod that writ
 the pod writes. It then reads the volume from another node. No write that began after the fence was
 acknowledged may succeed or arrive. ha-sidecar never uses a fence that has failed.
 
-This is repeated for each sort of volume that the class has: ReadWriteOnce or ReadWriteMany, disk or
+This is repeated for each kind of volume that the class has: ReadWriteOnce or ReadWriteMany, disk or
 share, and each backend. The node must be drained, because it needs a reboot if its writes hang.
 
 Exit codes:

@@ -12,7 +12,7 @@ import (
 // Explain says why a hold lasts, from what the rule for its release leaves of it.
 func (h Hold) Explain(e Evidence) move.Finding {
 	if h.Err != nil {
-		return move.Finding{Reason: move.UnreadableHold, Detail: "the record of its hold cannot be read", Remedy: "once the node is clean, annotate it " + volume.AnnotationUnfence + "=REASON"}
+		return move.Finding{Reason: move.UnreadableHold, Detail: "the record of its hold cannot be read", Remedy: "once the node has no old mounts, annotate it " + volume.AnnotationUnfence + "=REASON"}
 	}
 	var left, moving, fenced []string
 	for _, v := range h.remaining(e) {

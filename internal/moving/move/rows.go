@@ -201,6 +201,6 @@ var rows = slices.Concat(waits, []Row{
 	{Reason: "UnreadableRecord", Effect: Refuses, Pages: AtOnce, Meaning: "the fence record cannot be read or belongs to another attachment", Remedy: "remove the annotation once you know that the node does not use the volume"},
 
 	// The hold.
-	{Reason: UnreadableHold, Effect: Refuses, Pages: AtOnce, Meaning: "the annotation that holds the node cannot be read", Remedy: "annotate the node ha-sidecar.io/unfence once it is clean"},
+	{Reason: UnreadableHold, Effect: Refuses, Pages: AtOnce, Meaning: "the annotation that holds the node cannot be read", Remedy: "annotate the node ha-sidecar.io/unfence once it has no old mounts"},
 	{Reason: "HoldLost", Effect: Refuses, Pages: AtOnce, Meaning: "the taint or the annotation that holds the node keeps being removed", Remedy: "find the controller or webhook that removes it"},
 })

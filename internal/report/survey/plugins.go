@@ -67,7 +67,7 @@ func (s *Surveyor) checkTiedPods() (problems []status.Problem) {
 			})
 		}
 	}
-	report("these pods wait for the only node that can run them, which is held until it reboots or is clean", waiting)
+	report("these pods wait for the only node that can run them, which is held until it reboots or has no old mounts", waiting)
 	report("each of these pods can run on only one node, and could not start there while that node is held", tied)
 	return problems
 }

@@ -41,7 +41,7 @@ var premises = map[string]func(*machine) bool{
 	"if it is an operator whose only pod was on the failed node": func(*machine) bool { return false },
 	"if it waits for the old containers to stop":                 func(*machine) bool { return false },
 	"if it cannot boot":                                          func(m *machine) bool { return !m.hasPower() },
-	"once it is clean":                                           func(m *machine) bool { return len(m.runs) == 0 && m.neverUnmounts == "" },
+	"once it has no old mounts":                                  func(m *machine) bool { return len(m.runs) == 0 && m.neverUnmounts == "" },
 }
 
 // orders are the phrases that the user understands. One without a function stops nothing, and is left undone.
