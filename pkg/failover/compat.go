@@ -211,7 +211,7 @@ const (
 
 // Power is the power fence, for FencePower.
 type Power interface {
-	// Obstacles says for each of the nodes why its machine may not be switched off once it has failed. It omits
+	// Obstacles explains for each of the nodes why its machine may not be switched off once it has failed. It omits
 	// those that may.
 	Obstacles(nodes []string) map[string]string
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
-// The limits exist to notice a common cause. This file says which nodes are evidence of one, for the circuit breaker
+// The limits exist to notice a common cause. This file decides which nodes are evidence of one, for the circuit breaker
 // and the power fence alike (ADR 60).
 
 // counting is how the limits count a node.
@@ -21,7 +21,7 @@ type counting int
 const (
 	// counted nodes count as working if they are up, and as failing if not.
 	counted counting = iota
-	// excluded nodes have failed, and say nothing about a new failure. They do not use up the limit. They still count
+	// excluded nodes have failed, and are no evidence of a new failure. They do not use up the limit. They still count
 	// against the majority that must work, so that a cause which takes one node after another stops there.
 	excluded
 	// outOfUse nodes are down on purpose, and do not count at all.
@@ -127,7 +127,7 @@ func isOvertaken(c *clusterView, node string) bool {
 	return known && overtaken
 }
 
-// hasPodsToMove is hasCoveredPods without the pods of a failed node that would stay whatever the limits say, because
+// hasPodsToMove is hasCoveredPods without the pods of a failed node that would stay regardless of the limits, because
 // they have no fence or no destination, their machine has time to boot, or its power device was called and does not answer.
 func hasPodsToMove(c *clusterView, node string) bool {
 	if !hasCoveredPods(c, node) {

@@ -1,7 +1,7 @@
 // Package failover plans which pods leave which nodes. It turns node states and health verdicts into a plan for each
 // failing node, which hacontroller and the machine fence carry out. It writes nothing to the cluster but events.
 //
-// The rule in internal/moving/move chooses a way for each pod of a failing node, or says why the pod stays. The
+// The rule in internal/moving/move chooses a way for each pod of a failing node, or a reason why the pod stays. The
 // unit of a move is the closure: the pods that use the failing volume and may leave, their volumes, the
 // other pods there that use those and may leave, and so on. Missing information never causes a move.
 //

@@ -10,7 +10,7 @@ import (
 // forecast, from the assumed state of the node.
 type failure struct {
 	key volume.Key
-	// reported is false if nothing says that the volume is inaccessible.
+	// reported is false if no source reports that the volume is inaccessible.
 	reported, confirmed bool
 	since, confirmedAt  time.Time
 	// past: the volume is no longer monitored there.

@@ -21,7 +21,7 @@ import (
 )
 
 // A storage fence is part of a move, and hacontroller sets it. A machine fence comes before the move: the plan orders
-// it, and the pods leave once the node's state says that the machine is off.
+// it, and the pods leave once the node's state shows that the machine is off.
 
 func maySwitchOff(state nodestate.State) bool {
 	return state.Phase() == nodestate.Failed && !state.Deleted()
@@ -50,7 +50,7 @@ func (n *nodePlan) findWideFences(c *clusterView) (drivers, clusters sets.Set[st
 	return drivers, clusters.Delete("")
 }
 
-// cutsOffFor says which pod has opted out of a fence with that scope, or returns "".
+// cutsOffFor names a pod that has opted out of a fence with that scope, or returns "".
 func (n *nodePlan) cutsOffFor(scope volume.FenceScope) string {
 	if scope < volume.ScopeDriver {
 		return ""
@@ -58,7 +58,7 @@ func (n *nodePlan) cutsOffFor(scope volume.FenceScope) string {
 	return n.cutsOff
 }
 
-// scatteredByFence says which disk the node's fence would put on two nodes, or returns "". Kubernetes moves all pods
+// scatteredByFence names a disk that the node's fence would put on two nodes, or returns "". Kubernetes moves all pods
 // off a machine that is off, including those that are to stay.
 func (n *nodePlan) scatteredByFence() string {
 	if !n.needsMachineOff() {

@@ -98,7 +98,7 @@ func (f forecaster) forecastNode(node string) (pods []status.Pod) {
 		} else {
 			pod.LostPath, pod.DeadNode = lostPath[p.pod].asForecast(anyNode, ""), deadNode[p.pod].asForecast(anyNode, "if node "+node+" died now: ")
 		}
-		// Only a fence that depends on the machine's power fares worse without it, and that fence says so itself.
+		// Only a fence that depends on the machine's power fares worse without it, and that fence reports it itself.
 		pod.Stopped, pod.PowerLoss = stopped[p.pod].asForecast(anyNode, "if the machine of node "+node+" were stopped now: "), pod.DeadNode
 		for _, u := range p.uses {
 			if !u.Ours {

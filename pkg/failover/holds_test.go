@@ -168,7 +168,7 @@ func TestHeldNodeThatIsDeadBlocksNoMove(t *testing.T) {
 }
 
 // Two nodes: n2 is held after it lost a path for a moment.
-func TestHoldYieldsToAPodThatHasNoOtherNode(t *testing.T) {
+func TestHoldIsReleasedEarlyForAPodThatHasNoOtherNode(t *testing.T) {
 	lost := volume.Key{Handle: "h-lost", Node: "n2"}
 	const dies, waits = "verdict data n1 source=node", "pod web unschedulable"
 	for name, tc := range map[string]struct {
@@ -195,14 +195,14 @@ func TestHoldYieldsToAPodThatHasNoOtherNode(t *testing.T) {
 	}
 }
 
-func TestPodMovesOnceTheHoldHasYielded(t *testing.T) {
+func TestPodMovesOnceTheHoldIsReleasedEarly(t *testing.T) {
 	w := dead("remove node n3", "node n2 held-for=data", "verdict data n2 suspect=10m")
 	wantAnswer(t, w.decide(), "data", ActionWait, CodeNodesHeld)
 	wantAnswer(t, w.add("node n2").decide(), "data", ActionMove)
 }
 
 // The pod that is being moved would come back.
-func TestHoldDoesNotYieldWhileAPodLeavesItsNode(t *testing.T) {
+func TestHoldIsNotReleasedEarlyWhileAPodLeavesItsNode(t *testing.T) {
 	w := base()
 	w.decide()
 	w.add("node n1 held-for=data", "pod web unschedulable selector=kubernetes.io/hostname=n1")

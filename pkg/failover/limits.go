@@ -159,7 +159,7 @@ func userFinder(c *clusterView) func([]volume.Handle) []budget.User {
 	}
 }
 
-// describeUser says whether a pod's volumes fail. A verdict is about a volume on a node, and so may be about another pod.
+// describeUser reports whether a pod's volumes fail. A verdict is about a volume on a node, and so may be about another pod.
 func describeUser(c *clusterView, p *podView) budget.User {
 	user := budget.User{Pod: p.pod}
 	for _, u := range p.ownUses() {

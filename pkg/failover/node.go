@@ -36,7 +36,7 @@ type nodePlan struct {
 	// users and attachments are by PersistentVolume, for the driver's volumes only.
 	users       map[string][]*podView
 	attachments map[string]*storagev1.VolumeAttachment
-	// cutsOff says which pod has opted out of a fence that cuts off the whole node.
+	// cutsOff names a pod that has opted out of a fence that cuts off the whole node.
 	cutsOff string
 	// wideFences has the drivers with such a fence, and wideClusters their storage clusters.
 	wideFences, wideClusters sets.Set[string]

@@ -38,7 +38,7 @@ type plan struct {
 	due time.Time
 }
 
-// volumePlan says what becomes of one unhealthy volume on one node.
+// volumePlan describes what becomes of one unhealthy volume on one node.
 type volumePlan struct {
 	key volume.Key
 	// pv is empty unless exactly one PersistentVolume has the handle.

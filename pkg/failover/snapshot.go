@@ -29,7 +29,7 @@ type Snapshot struct {
 
 	// Fences are as from Config.Fences. If it is nil, Policy.Fence and the next two fields stand for them.
 	Fences []volume.FenceOffer
-	// PowerObstacles says which failed nodes may not be switched off, and why.
+	// PowerObstacles has the failed nodes that may not be switched off, and why.
 	PowerObstacles map[string]string
 	// Sidecars has the drivers that are left to an ha-sidecar beside them.
 	Sidecars map[string]bool

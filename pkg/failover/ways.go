@@ -166,7 +166,7 @@ func noteMachineOff(_ situation, m *plannedMove) move.Findings {
 	return because(CodeOutOfService, "node "+m.node.name+" is off, "+m.node.state.Off)
 }
 
-// checkStayingPods says why pods stay. Those that keep others come first, so that the primary reason is the cause.
+// checkStayingPods explains why pods stay. Those that keep others come first, so that the primary reason is the cause.
 func checkStayingPods(s situation, m *plannedMove) move.Findings {
 	mismatch := slices.ContainsFunc(m.findings, func(f move.Finding) bool { return Code(f.Reason) == CodeClaimMismatch })
 	var causes, kept move.Findings

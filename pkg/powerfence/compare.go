@@ -11,9 +11,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
-// The power file chooses a node's device. What the Node says about its machine only confirms or vetoes it (ADR 53).
+// The power file chooses a node's device. What the Node reports about its machine only confirms or vetoes it (ADR 53).
 
-// identifiersOf lists what a Node says about its machine: its UUID, its provider ID and its IP addresses.
+// identifiersOf lists what a Node reports about its machine: its UUID, its provider ID and its IP addresses.
 func identifiersOf(node *v1.Node) []string {
 	ids := []string{canonicalUUID(node.Status.NodeInfo.SystemUUID), node.Spec.ProviderID}
 	for _, address := range node.Status.Addresses {
@@ -47,7 +47,7 @@ func (nodes nodeIndex) findOther(node *v1.Node, id string) string {
 	return slices.Min(names)
 }
 
-// compare says what an agent's report shows about a method of a node. It is pure.
+// compare returns what an agent's report shows about a method of a node. It is pure.
 func (nodes nodeIndex) compare(node *v1.Node, m method, report agentspec.Report) result {
 	found, why := nodes.compareUUID(node, report.UUID)
 	if report.ProviderID != "" {

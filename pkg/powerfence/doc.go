@@ -6,7 +6,7 @@
 //	controller.go  reconciles the nodes that the Planner names, and those with a record
 //	reconcile.go   reads the node and runs its next step
 //	decide.go      chooses that step
-//	obstacles.go   says which machines may not be switched off, with trust.go (failed and missing tests),
+//	obstacles.go   decides which machines may not be switched off, with trust.go (failed and missing tests),
 //	               limit.go, localdisks.go and rate.go
 //	cordon.go      only reads the power of a node that is cordoned, or has announced a shutdown
 //	readoff.go     finds machines that are off already, which need no wait and no limit
@@ -18,7 +18,7 @@
 //
 // The taint is the only result: Kubernetes and every ha-sidecar act on it.
 //
-// file.go reads the devices, devices.go maps them to nodes, method.go says when they prove a machine off, and
+// file.go reads the devices, devices.go maps them to nodes, method.go decides when they prove a machine off, and
 // agent.go runs their agents. check.go asks the devices of running nodes. prove.go tests one, results.go stores the
 // outcome, and interrupted.go ends a test whose process has died. status.go reports all this.
 //

@@ -51,7 +51,7 @@ type finisher struct {
 	call   agentFunc
 }
 
-// finish switches on what a test has left off, and says what it has done. It does nothing if the result has changed.
+// finish switches on what a test has left off, and describes what it has done. It does nothing if the result has changed.
 func (f finisher) finish(ctx context.Context, key string, r result) (done string, err error) {
 	unchanged := func(data map[string]string) bool { return parseResults(data)[key].encode() == r.encode() }
 	if data, err := f.proofs.read(ctx); err != nil || !unchanged(data) {

@@ -10,7 +10,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
 )
 
-// localDisks is what an entry says about the machine's own disks when it is switched off.
+// localDisks is an entry's setting for what happens to the machine's own disks when it is switched off.
 type localDisks string
 
 const (

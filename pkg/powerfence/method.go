@@ -48,7 +48,7 @@ func (m method) witnesses(all []method) (devices []device) {
 	return devices
 }
 
-// target says what the method switches, without credentials.
+// target describes what the method switches, without credentials.
 func (m method) target() string {
 	var targets []string
 	for _, d := range m {

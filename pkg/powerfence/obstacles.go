@@ -16,7 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
-// Obstacles says for each of the nodes why its machine may not be switched off once it has failed. It omits
+// Obstacles explains for each of the nodes why its machine may not be switched off once it has failed. It omits
 // those that may, and changes nothing.
 func (c *Controller) Obstacles(names []string) map[string]string {
 	if len(names) == 0 {
@@ -61,7 +61,7 @@ func (c *Controller) findReadObstacle(node *v1.Node) string {
 	return cmp.Or(c.findGeneralObstacle(nodes), f.findDeviceObstacle(node, f.findSharers(nodes)))
 }
 
-// harmFinder returns a function that says what else would be lost with a machine, or returns "".
+// harmFinder returns a function that describes what else would be lost with a machine, or returns "".
 func (c *Controller) harmFinder(f *file, nodes []*v1.Node) func(*v1.Node) string {
 	plane := controlplane.Find(nodes, c.controlPlanePods(""), c.isUp)
 	pinned := sync.OnceValue(func() localdisks.Volumes {

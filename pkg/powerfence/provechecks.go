@@ -88,7 +88,7 @@ func wouldLoseData(f *file, node *v1.Node, pod *v1.Pod) bool {
 	return move.CheckOwnScope(pod).Reason != "" && f.erasesDisks(node)
 }
 
-// findHarm says what else would be lost with the machine, or returns "".
+// findHarm describes what else would be lost with the machine, or returns "".
 func (p Proof) findHarm(ctx context.Context, f *file, node *v1.Node, nodes []*v1.Node) (string, error) {
 	var pods []*v1.Pod
 	for _, namespace := range kube.ControlPlaneNamespaces {

@@ -75,7 +75,7 @@ func (c *Controller) keepReading(ctx context.Context, s silence, slots chan stru
 }
 
 // read asks the node's devices. The taint follows only on a second answer of a reader, in verifyReadOff. What an unproven
-// device says only keeps the machine from being started, or from being switched off while it boots.
+// device reports only keeps the machine from being started, or from being switched off while it boots.
 func (c *Controller) read(ctx context.Context, node *v1.Node, s silence) {
 	t := c.trust()
 	readers, result := c.readers(t, node), errUnread

@@ -65,7 +65,7 @@ func (r *readings) note(s silence, result error, now time.Time) {
 	r.byNode[s.node] = next
 }
 
-// noteStart takes the time at which a platform says that it has started the machine. Only the first start since the node
+// noteStart takes the time at which a platform reports that it has started the machine. Only the first start since the node
 // fell silent counts, so that a machine which keeps restarting is switched off in the end.
 func (r *readings) noteStart(s silence, at time.Time) {
 	next := r.get(s)

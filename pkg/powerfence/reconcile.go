@@ -51,7 +51,7 @@ type progress struct {
 	// uncertainUntil is how long an "off" of this or an earlier leader may still take effect. It is zero
 	// until a record is written or found.
 	uncertainUntil time.Time
-	// offSince is when the machine was first known to be off. It is zero if only a record says so.
+	// offSince is when the machine was first known to be off. It is zero if only a stored record shows that.
 	offSince time.Time
 	// firstRenewal is the first renewal since then, and renewingSince is when it was seen.
 	firstRenewal, renewingSince time.Time
@@ -179,7 +179,7 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 	renewsAfterOff := lasting && !p.offSince.IsZero() && reported
 	v.survived = reportsAfterOff || renewsAfterOff
 	if lasting && p.offSince.IsZero() {
-		// Only the annotation says that the machine was off, and a compromised kubelet can forge that. It must not be able to
+		// Only the annotation shows that the machine was off, and a compromised kubelet can forge that. It must not be able to
 		// stop all fencing, so the machine counts as not yet switched off.
 		v.phase, v.renewing = phaseSwitchingOff, false
 	}
@@ -221,7 +221,7 @@ func (c *Controller) dueAt(node *v1.Node) time.Time {
 	return due
 }
 
-// describeDelay says what dueAt waits for.
+// describeDelay explains what dueAt waits for.
 func (c *Controller) describeDelay(node *v1.Node) string {
 	if c.dueAt(node).Equal(c.bootEndsAt(node)) {
 		return "the time that a new boot needs"

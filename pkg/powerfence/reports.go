@@ -14,7 +14,7 @@ import (
 // longLock is reached by a lock that two hourly checks in a row have found.
 const longLock = statusInterval / 2
 
-// reports has what each built-in agent has last said about its machine. It is not stored, because the next leader can
+// reports has what each built-in agent has last reported about its machine. It is not stored, because the next leader can
 // ask again, whatever the machine's state.
 type reports struct {
 	mu       sync.Mutex

@@ -16,7 +16,7 @@ import (
 // may delete.
 const StopConfigMap = "ha-sidecar-power-stopped"
 
-// stopFencing handles a node that runs although its device said that it was off. The device switches another
+// stopFencing handles a node that runs although its device reported it as off. The device switches another
 // machine or suspends this one, and the other devices may be as wrong.
 func (c *Controller) stopFencing(ctx context.Context, node *v1.Node) error {
 	cause := fmt.Sprintf("Node %s kept running after its power device had reported it off, so two nodes may have written its volumes", node.Name)

@@ -15,7 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
-// trust says which methods of a file may be used, by the results of their tests and the reports of their agents.
+// trust decides which methods of a file may be used, by the results of their tests and the reports of their agents.
 type trust struct {
 	file      *file
 	results   results

@@ -99,7 +99,7 @@ func (d Domain) describeSilent() string {
 	return ""
 }
 
-// DescribeFull says why no further node may fail.
+// DescribeFull explains why no further node may fail.
 func (d Domain) DescribeFull(maxFailing intstr.IntOrString) string {
 	if len(d.Excluded) > 0 && d.lacksMajorityWith(1) {
 		down := union(d.Failing, d.Excluded)

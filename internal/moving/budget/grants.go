@@ -18,7 +18,7 @@ const (
 	SuccessorTimeout = 10 * time.Second
 )
 
-// Grant says that a pod or a VolumeAttachment has passed the limits.
+// Grant records that a pod or a VolumeAttachment has passed the limits.
 type Grant struct {
 	// It was granted at At, and last concerned a decision at Seen.
 	At, Seen time.Time

@@ -9,7 +9,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Explain says why a hold lasts, from what the rule for its release leaves of it.
+// Explain returns the reason why a hold lasts, and names the volumes that cannot be released yet.
 func (h Hold) Explain(e Evidence) move.Finding {
 	if h.Err != nil {
 		return move.Finding{Reason: move.UnreadableHold, Detail: "the record of its hold cannot be read", Remedy: "once the node has no old mounts, annotate it " + volume.AnnotationUnfence + "=REASON"}

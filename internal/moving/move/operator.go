@@ -25,7 +25,7 @@ func OperatorGroup(pod *v1.Pod) string {
 	return group
 }
 
-// MayOperate guesses whether a pod is the operator of an API group, since no object says so. It goes by the group's
+// MayOperate guesses whether a pod is the operator of an API group, since no object records that. It goes by the group's
 // domain: the operator of postgresql.cnpg.io has cnpg in its name or its namespace.
 func MayOperate(pod *v1.Pod, group string) bool {
 	parts := strings.Split(group, ".")

@@ -58,7 +58,7 @@ func ParseStallTimeout(value string) (timeout time.Duration, valid bool) {
 	return timeout, err == nil && timeout >= 0
 }
 
-// Unfenced says what a pod can write beyond the volumes that move with it, or returns "". The old and the
+// Unfenced describes what a pod can write beyond the volumes that move with it, or returns "". The old and the
 // new pod could both write there.
 func Unfenced(pod *v1.Pod, claims []Claim) string {
 	if kube.Finished(pod) || Allows(pod, volume.AnnotationAllowUnsafe) {
@@ -146,7 +146,7 @@ func canWrite(pod *v1.Pod, name string) bool {
 		slices.ContainsFunc(pod.Spec.EphemeralContainers, func(c v1.EphemeralContainer) bool { return mounted(c.VolumeMounts, c.VolumeDevices) })
 }
 
-// Unordered says why the successor of a pod must not mount a volume that has no VolumeAttachment, or
+// Unordered explains why the successor of a pod must not mount a volume that has no VolumeAttachment, or
 // returns "". A ReplicaSet starts the successor at once, and even a StatefulSet does not wait until the old
 // node has unstaged the volume. onNetwork is true if it is known to be a network filesystem.
 func Unordered(pod *v1.Pod, pv *v1.PersistentVolume, onNetwork bool) string {

@@ -16,7 +16,7 @@ const (
 	Reports Effect = "report"
 )
 
-// Paging says when a pod that is down for a reason needs a person. Every outage does after LongOutage.
+// Paging defines when a pod that is down for a reason needs a person. Every outage does after LongOutage.
 type Paging string
 
 // LongOutage is the longest time for which a failure keeps a pod down without a page.

@@ -66,7 +66,7 @@ func LooksLikeSharedDisk(pv *v1.PersistentVolume) bool {
 
 func needsOneMount(pod *v1.Pod) bool { return !Allows(pod, volume.AnnotationAllowUnsafe) }
 
-// isSharedDisk trusts what the node has reported over what the PersistentVolume says.
+// isSharedDisk trusts what the node has reported over the spec of the PersistentVolume.
 func (r Reader) isSharedDisk(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, mount Mount) bool {
 	if volume.Exclusive(pv) && !r.isUnattached(pv) {
 		return false
@@ -82,8 +82,8 @@ func (r Reader) isUnattached(pv *v1.PersistentVolume) bool {
 	return source != nil && !kube.AttachRequired(r.Driver(source.Driver))
 }
 
-// IsOnNetwork reports whether the node, the claim or the StorageClass says that a volume is a network filesystem.
-// The first of them to say anything decides.
+// IsOnNetwork reports whether the node, the claim or the StorageClass marks a volume as a network filesystem.
+// The first of them that has an answer decides.
 func (r Reader) IsOnNetwork(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, mount Mount) bool {
 	if mount != (Mount{}) {
 		return mount.OnNetwork

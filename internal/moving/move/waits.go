@@ -2,7 +2,7 @@ package move
 
 import "time"
 
-// Deadline says how a wait ends. At its deadline ha-sidecar goes on if that is safe. Otherwise the wait becomes a
+// Deadline defines how a wait ends. At its deadline ha-sidecar goes on if that is safe. Otherwise the wait becomes a
 // problem with an alert, and lasts: no timeout shows that a node has stopped writing.
 type Deadline struct {
 	// After is how long the wait may last, unless the waiting controller gives a time of its own.

@@ -72,16 +72,16 @@ type Pod struct {
 	// Scatters names such a disk that several pods share. Their successors could start on different nodes, which no fence
 	// of the old node prevents.
 	Scatters string
-	// Unfenced says what the pod can write that the fence does not cover.
+	// Unfenced describes what the pod can write that the fence does not cover.
 	Unfenced string
-	// CutsOff says which pod has opted out and would lose a volume to the fence.
+	// CutsOff names a pod that has opted out and would lose a volume to the fence.
 	CutsOff string
 }
 
 // Objection is why a pod stays.
 type Objection struct {
 	Reason Reason
-	// Detail names the objects concerned. If it is empty, the reason's meaning says it all.
+	// Detail names the objects concerned. If it is empty, the reason's meaning is the whole message.
 	Detail string
 }
 

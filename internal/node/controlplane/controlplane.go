@@ -1,4 +1,4 @@
-// Package controlplane says whether etcd and the API server can do without a node. The power fence spares a machine that
+// Package controlplane decides whether etcd and the API server can do without a node. The power fence spares a machine that
 // they need, and no remedy advises stopping it.
 package controlplane
 
@@ -111,7 +111,7 @@ func (p Roles) WhyNeeded(node string) string {
 	return ""
 }
 
-// FailedPeer says what is wrong with another member of one of the node's roles, or returns "".
+// FailedPeer describes what is wrong with another member of one of the node's roles, or returns "".
 func (p Roles) FailedPeer(node string) string {
 	for _, r := range p {
 		isMember := slices.ContainsFunc(r.members, func(m member) bool { return m.node == node })

@@ -7,7 +7,7 @@ type Phase int
 const (
 	// Up is Ready with a current Lease. It ends before Ready does, because nodes that fail together do not become Unknown together.
 	Up Phase = iota
-	// NotReady means that the kubelet says so itself. It can still stop pods.
+	// NotReady means that the kubelet itself reports that it is not ready. It can still stop pods.
 	NotReady
 	// Overdue means that the node's Lease has expired, or that Kubernetes has given it up. The fault may be the API server's.
 	Overdue

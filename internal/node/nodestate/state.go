@@ -1,4 +1,4 @@
-// Package nodestate says where a node stands: whether its kubelet responds, and whether its machine is off. No other
+// Package nodestate tracks the state of a node: whether its kubelet responds, and whether its machine is off. No other
 // package on the way from a failure to a move reads the Ready condition, a node's Lease, or the taints of a machine
 // that is off.
 package nodestate

@@ -35,7 +35,7 @@ func (c *check) attaches(driver string) bool {
 	return kube.AttachRequired(object)
 }
 
-// checkAttachers says nothing of an attacher that it cannot find: a managed control plane hides its own.
+// checkAttachers reports no problem for an attacher that it cannot find: a managed control plane hides its own.
 func (c *check) checkAttachers() {
 	if c.cfg.Elections == nil {
 		var node string

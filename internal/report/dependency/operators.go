@@ -10,7 +10,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
-// checkOperators says nothing of an operator that it cannot find by its name, or whose node has none of its pods.
+// checkOperators reports no problem for an operator that it cannot find by its name, or whose node has none of its pods.
 func (c *check) checkOperators() {
 	nodesOf := map[string]sets.Set[string]{}
 	for _, pod := range c.allPods {

@@ -66,7 +66,7 @@ func workloadOf(pod *v1.Pod) string {
 	return pod.Namespace + "/" + name
 }
 
-// whyLost says why none of the pods would be replaced if their node died, or returns "". waiting are the webhooks
+// whyLost explains why none of the pods would be replaced if their node died, or returns "". waiting are the webhooks
 // that need that replacement, and so cannot admit it.
 func (c *check) whyLost(r replicas, waiting ...*webhook) string {
 	i := slices.IndexFunc(r, move.IsReplaceable)

@@ -122,7 +122,7 @@ func (c *check) findPods(ctx context.Context, w *webhook) (known bool) {
 	return true
 }
 
-// reportWebhook says nothing of a webhook that no covered pod's move would meet.
+// reportWebhook reports no problem for a webhook that no covered pod's move would meet.
 func (c *check) reportWebhook(w *webhook) {
 	r := risk{node: w.ready.onlyNode(), concerns: func(pod *v1.Pod) bool { return w.firstOf(c.moveRequests(pod)) != "" }}
 	var intercepted string

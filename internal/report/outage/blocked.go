@@ -10,7 +10,7 @@ import (
 
 // This file decides what status and the alerts show for a pod that is down. It never influences the move.
 //
-// Each reason for a wait has a row in the table of package move, which says how long the wait is normal. Until then,
+// Each reason for a wait has a row in the table of package move, which defines how long the wait is normal. Until then,
 // status shows the next step. After that the outage is blocked, and status shows a remedy. A blocked outage pages, with
 // two exceptions:
 //   - Nothing has failed, and the pod's own spec may be at fault. That never pages.
@@ -29,7 +29,7 @@ const (
 	confirmedWithin = 55 * time.Second
 )
 
-// nextSteps say what follows a step if all goes well.
+// nextSteps maps each step to the one that follows it if all goes well.
 var nextSteps = map[status.Step]string{
 	status.Detecting: "the failure is confirmed, and the move begins",
 	status.Waiting:   "the pod leaves its node",

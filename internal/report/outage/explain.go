@@ -216,7 +216,7 @@ func (t *Tracker) explainUnscheduled(o *outage) explanation {
 	return e.because(reason, move.Join(": ", "the successor has no node yet", kube.ConditionOf(o.pod, v1.PodScheduled).Message))
 }
 
-// moveOf returns the move of the pod's volumes, and prefers one that says what it waits for.
+// moveOf returns the move of the pod's volumes, and prefers one that reports what it waits for.
 func (t *Tracker) moveOf(o *outage, moves []move.Progress) (best move.Progress, found bool) {
 	for _, m := range moves {
 		if !slices.Contains(m.Pods, move.PodName(o.pod)) && !t.uses(o.pod, m.Volumes...) {

@@ -64,7 +64,7 @@ func waitingSince(pod *v1.Pod) time.Time {
 	return move.Latest(pod.CreationTimestamp.Time, kube.ConditionOf(pod, v1.PodScheduled).LastTransitionTime.Time, sandbox.LastTransitionTime.Time)
 }
 
-// explainStart says what a scheduled pod waits for.
+// explainStart reports what a scheduled pod waits for.
 func (t *Tracker) explainStart(pod *v1.Pod) explanation {
 	node := pod.Spec.NodeName
 	e := explanation{step: status.Starting, since: waitingSince(pod)}
@@ -95,7 +95,7 @@ func (t *Tracker) explainStart(pod *v1.Pod) explanation {
 	return e.because(move.CannotStart, "the pod waits for a mount, its sandbox or its image on node "+node)
 }
 
-// explainStop says why a pod that has ended, or should have, has no successor.
+// explainStop reports why a pod that has ended, or should have, has no successor.
 func (t *Tracker) explainStop(o *outage) explanation {
 	e := explanation{step: status.Deleting}
 	switch pod := o.pod; {

@@ -1,4 +1,4 @@
-// Package outage says which covered pods are down now. Pods, nodes and health reports decide that; the controllers
+// Package outage finds the covered pods that are down now. Pods, nodes and health reports decide that; the controllers
 // only explain it. No move depends on this package.
 //
 //	tracker.go  remembers failures whose pods are gone, and when each wait began

@@ -102,7 +102,7 @@ func (d down) unprotect(pods []status.Pod) (_ []status.Pod, changed bool) {
 	return pods, true
 }
 
-// withdrawPromises removes the next step of an outage whose move has not begun, unless the forecast says that it will.
+// withdrawPromises removes the next step of an outage whose move has not begun, unless the move is forecast to begin.
 func withdrawPromises(outages []status.Outage, pods []status.Pod) {
 	if len(outages) == 0 {
 		return

@@ -64,7 +64,7 @@ type Config struct {
 	Failover Failover
 	// Operations returns the moves that are under way.
 	Operations func() []move.Progress
-	// Unmonitored says why no node monitor checks a node, or returns "".
+	// Unmonitored explains why no node monitor checks a node, or returns "".
 	Unmonitored func(node string) string
 	// Dependencies checks what the moves need of the cluster.
 	Dependencies func(context.Context) dependency.Result
@@ -79,10 +79,10 @@ type Config struct {
 	FenceWaits func() []status.Wait
 	// MovedLastHour counts volumes.
 	MovedLastHour func() int
-	// Subjects says what the remedies of each node depend on, for one answer.
+	// Subjects returns a lookup, valid for one answer, of the facts about a node that choose the wording of its remedies.
 	Subjects func() func(node string) move.Subject
 
-	// Holds says why each hold lasts.
+	// Holds explains why each hold lasts.
 	Holds func() []status.Wait
 
 	Observes bool
