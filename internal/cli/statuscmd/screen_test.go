@@ -62,7 +62,7 @@ func freshInstall() []status.Report {
 
 const (
 	heldAfterEviction = "volumes have failed there; the hold ends by itself, usually after --suspect-for (10 minutes by default)"
-	heldAfterFence    = "fenced volumes may still be mounted there (pvc-93a1d5e8); reboot the node or, once it is clean, annotate it ha-sidecar.io/unfence=REASON"
+	heldAfterFence    = "fenced volumes may still be mounted there (pvc-93a1d5e8); reboot the node or, once it has no old mounts, annotate it ha-sidecar.io/unfence=REASON"
 )
 
 func massFailure() []status.Report {
