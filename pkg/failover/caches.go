@@ -124,7 +124,10 @@ func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict
 	}
 	if len(nodes) > 0 || held {
 		rest := c.objects(&s)
-		s.Cluster, s.PodsOfClaim = placement.New(rest), rest.podsOfClaim
+		s.Cluster = placement.New(rest)
+		s.PodsOfClaim = rest.podsOfClaim
+		s.PodNamed = rest.podNamed
+		s.AllVolumes = rest.allVolumes
 		c.addNode(&s, "")
 		s.Pods[""] = slices.DeleteFunc(s.Pods[""], func(pod *v1.Pod) bool { return len(pod.Spec.SchedulingGates) > 0 })
 	}

@@ -21,7 +21,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // debounce is how long informer events are collected before the next decision.
@@ -116,9 +115,9 @@ func (c *Controller) Run(ctx context.Context) error {
 	}
 	// These handlers are added here because only the leader records events.
 	for _, informer := range []cache.SharedIndexInformer{c.cfg.Informers.Core().V1().Pods().Informer(), c.cfg.Informers.Storage().V1().StorageClasses().Informer()} {
-		registration, err := informer.AddEventHandler(kube.OnChange(c.reporter.reportStallTimeout))
+		registration, err := informer.AddEventHandler(kube.OnChange(c.reporter.reportInvalidTimeouts))
 		if err != nil && ctx.Err() == nil {
-			return fmt.Errorf("watching annotation %s: %w", volume.AnnotationStallTimeout, err)
+			return fmt.Errorf("watching the annotations with timeouts: %w", err)
 		}
 		defer func() { _ = informer.RemoveEventHandler(registration) }() // it fails only if adding has
 	}

@@ -18,6 +18,7 @@
 //	destination.go  keeps the pods that no other node can run (podgroup.go)
 //	closure.go      finds the pods and volumes that move together
 //	steps.go        lists the checks of a move: stall.go, pauses.go, volumes.go, leftover.go, holds.go and the limits
+//	mounts.go       replaces those checks for pods that cannot mount, which usually stay (mounttimeout.go)
 //	fences.go       orders a machine off, once the fences of sidecars.go have timed out
 //	reboot.go       offers the machine fence a node that still fails after a storage fence
 //	outlook.go      finds what lies behind the first obstacle of a move, for status

@@ -16,8 +16,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// A pod that cannot mount has written nothing on its node, so it is evicted without a fence. Any tenant can make a mount
-// fail. Such a move therefore uses none of the cluster's limits, and has one of its own for each namespace (ADR 21).
+// This file moves the pods that cannot mount, if mounttimeout.go finds that they should leave. They are evicted, and
+// never fenced. Any tenant can make a mount fail, so such a move delays no other failover, and each namespace holds one
+// node at a time (ADR 21).
 
 const (
 	// mountHoldTime is how long a node is held for pods that cannot mount.
@@ -56,8 +57,10 @@ func (cl *closure) onlyFailsToMount(c *clusterView) bool {
 
 // mountSteps ask whether another node may help pods that cannot mount.
 var mountSteps = []step{
-	checkPauses,
-	checkWaitingPods,
+	checkMountEvictionIsHarmless,
+	whileAllowed(checkMountTimeouts),
+	whileAllowed(checkPauses),
+	whileAllowed(checkWaitingPods),
 	whileAllowed(checkNodesTried),
 	whileAllowed(checkVolumes),
 	whileAllowed(checkStayingPods),
@@ -87,8 +90,10 @@ func (p *planner) decideMountFailure(m *plannedMove) {
 			", where it cannot mount: its eviction is denied, as by a PodDisruptionBudget, or its successor returns there")
 	}
 	m.note(wait)
-	if p.passes(m, whileAllowed(p.checkFreeDestination)) {
-		p.mountHolds[namespace], p.mountTries[m.cause.key] = next, tries
+
+	if p.passes(m, whileAllowed(checkKubeletPauses), whileAllowed(p.checkMountHoldLimit), whileAllowed(p.checkFreeDestination)) {
+		p.mountHolds[namespace] = next
+		p.mountTries[m.cause.key] = tries
 	}
 }
 
@@ -158,6 +163,25 @@ func (p *planner) nextMountHold(namespace, node string) (MountHold, move.Finding
 			"node %s was held at %s for pods of this namespace that could not mount; the next such move is not before %s", last.Node, text.Time(last.Since), text.Time(until)))
 	}
 	return MountHold{Node: node, Since: p.now}, nil
+}
+
+// checkMountHoldLimit keeps the held nodes within the limit. Without it, a few namespaces could hold nearly all nodes.
+func (p *planner) checkMountHoldLimit(s situation, m *plannedMove) move.Findings {
+	held := s.limiter.Held().Union(p.nodesHeldForMounts())
+	for name, h := range s.holds {
+		if h.Tainted {
+			held.Insert(name)
+		}
+	}
+	if held.Has(m.node.name) {
+		return nil
+	}
+
+	findings := s.limiter.CheckHeldNodesAmong(held, m.request)
+	for i := range findings {
+		findings[i].Reason = move.MountFails // the kubelet still tries, so this wait pages no sooner than any other mount
+	}
+	return findings
 }
 
 // checkFreeDestination requires a destination that is not about to be held for any reason.

@@ -20,6 +20,8 @@ type objects struct {
 	attachments map[string][]*storagev1.VolumeAttachment
 	// pods are by index and key.
 	pods map[[2]string][]*v1.Pod
+	// volumeList has all PersistentVolumes, once allVolumes has been called.
+	volumeList []*v1.PersistentVolume
 }
 
 func (c *caches) objects(s *Snapshot) *objects {
@@ -93,4 +95,17 @@ func (o *objects) PodsRepelling() []*v1.Pod {
 
 func (o *objects) podsOfClaim(claim types.NamespacedName) []*v1.Pod {
 	return once(o.pods, [2]string{"claim", claim.String()}, func() []*v1.Pod { return o.c.podsByClaim(claim.String()) })
+}
+
+func (o *objects) podNamed(name types.NamespacedName) *v1.Pod {
+	return once(o.pods, [2]string{"name", name.String()}, func() []*v1.Pod {
+		return []*v1.Pod{found(o.c.pods.Pods(name.Namespace).Get(name.Name))}
+	})[0]
+}
+
+func (o *objects) allVolumes() []*v1.PersistentVolume {
+	if o.volumeList == nil {
+		o.volumeList, _ = o.c.volumes.List(labels.Everything()) // listers do not fail
+	}
+	return o.volumeList
 }

@@ -1,6 +1,8 @@
 package failover
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -57,8 +59,36 @@ type Snapshot struct {
 	Cluster *placement.Cluster
 	// PodsOfClaim lists the pods of a claim on all nodes. If it is nil, Pods has them all.
 	PodsOfClaim func(types.NamespacedName) []*v1.Pod
+	// PodNamed returns a pod on any node or none, or nil. If it is nil, Pods has them all.
+	PodNamed func(types.NamespacedName) *v1.Pod
+	// AllVolumes lists the PersistentVolumes of the cluster. If it is nil, Volumes has them all.
+	AllVolumes func() []*v1.PersistentVolume
 
 	Memory Memory
+}
+
+// podNamed returns a pod on any node or none, or nil.
+func (s *Snapshot) podNamed(name types.NamespacedName) *v1.Pod {
+	if s.PodNamed != nil {
+		return s.PodNamed(name)
+	}
+
+	for _, pods := range s.Pods {
+		for _, pod := range pods {
+			if pod.Namespace == name.Namespace && pod.Name == name.Name {
+				return pod
+			}
+		}
+	}
+	return nil
+}
+
+// allVolumes lists the PersistentVolumes of the cluster, in no order.
+func (s *Snapshot) allVolumes() []*v1.PersistentVolume {
+	if s.AllVolumes != nil {
+		return s.AllVolumes()
+	}
+	return slices.Collect(maps.Values(s.Volumes))
 }
 
 // podsOf lists the pods that use the claim of a PersistentVolume, on any node or none.

@@ -44,29 +44,24 @@ func checkStall(s situation, m *plannedMove) move.Findings {
 func stallTimeout(c *clusterView, vol *member) time.Duration {
 	ofClass := defaultStallTimeout
 	if class := c.Classes[volumehelpers.GetPersistentVolumeClass(vol.pv)]; class != nil {
-		ofClass, _ = stallTimeoutOf(class, ofClass)
+		ofClass = stallTimeoutOf(class, ofClass)
 	}
 	if len(vol.users) == 0 {
 		return ofClass
 	}
 	var longest time.Duration
 	for _, p := range vol.users {
-		timeout, _ := stallTimeoutOf(p.pod, ofClass)
-		longest = max(longest, timeout)
+		longest = max(longest, stallTimeoutOf(p.pod, ofClass))
 	}
 	return longest
 }
 
 // stallTimeoutOf returns the object's timeout, or fallback if it has none or an invalid one.
-func stallTimeoutOf(obj metav1.Object, fallback time.Duration) (timeout time.Duration, valid bool) {
-	value, ok := obj.GetAnnotations()[volume.AnnotationStallTimeout]
-	if !ok {
-		return fallback, true
+func stallTimeoutOf(obj metav1.Object, fallback time.Duration) time.Duration {
+	if timeout, valid := move.ParseStallTimeout(obj.GetAnnotations()[volume.AnnotationStallTimeout]); valid {
+		return timeout
 	}
-	if timeout, valid = move.ParseStallTimeout(value); !valid {
-		return fallback, false
-	}
-	return timeout, true
+	return fallback
 }
 
 // isRecentStall reports whether the circuit breaker counts the failure only as a sign of a mass failure.

@@ -34,6 +34,8 @@ type clusterView struct {
 	pending []*podView
 	// uncounted has the nodes that do not use up the limit.
 	uncounted map[string]counting
+	// storageUses memoizes usesOf.
+	storageUses map[storageKind]map[string]storageUse
 	// assumed is nil except in a forecast.
 	assumed *assumption
 }
@@ -44,6 +46,7 @@ func newClusterView(s Snapshot, now time.Time) *clusterView {
 	c := &clusterView{
 		Snapshot: s, now: now, drivers: s.Policy.drivers(), nodeNames: slices.Sorted(maps.Keys(s.Nodes)), failed: sets.New(s.Failed...),
 		verdicts: verdicts, pvByHandle: map[volume.Handle][]*v1.PersistentVolume{}, holds: map[string]hold.Hold{}, destroyed: findDestroyed(s),
+		storageUses: map[storageKind]map[string]storageUse{},
 	}
 	maps.DeleteFunc(c.verdicts, func(key volume.Key, _ volume.Verdict) bool { return isLeftToSidecar(c, key) })
 	for _, name := range slices.Sorted(maps.Keys(s.Volumes)) {

@@ -5,7 +5,7 @@
 //   - Pod.status.volumeHealth and CSINode.status.storageHealth, which kubelets write on change
 //     (sources.go)
 //   - the node monitors' reports (nodereports.go)
-//   - FailedMount and FailedMapVolume events, on nodes where the volume has failed before (mounts.go)
+//   - FailedMount and FailedMapVolume events of pods that wait for their volumes (mounts.go)
 //   - nodes that stop responding, whose volumes count as inaccessible from them (nodes.go)
 //
 // Consecutive sweeps confirm a polled reading. A reading that is stored in an API object is confirmed

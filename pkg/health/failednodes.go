@@ -21,7 +21,7 @@ import (
 
 // AnnotationFailedNodes on a PersistentVolume lists the nodes on which the volume has failed or was fenced,
 // until it is mounted there again. Unlike memory, it survives a change of leader.
-const AnnotationFailedNodes = "ha-sidecar.io/failed-nodes"
+const AnnotationFailedNodes = volume.AnnotationFailedNodes
 
 // isBeingFenced reports whether the storage may be told to refuse a node. The record of a fence comes
 // before its taint, and so while the node still has its volumes.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -72,7 +73,8 @@ func (m *Monitor) relevant(obj any) bool {
 	case *v1.PersistentVolumeClaim:
 		return o.Spec.VolumeName != ""
 	case *v1.Pod:
-		return len(o.Status.VolumeHealth) > 0
+		mayFailToMount := o.Spec.NodeName != "" && move.WaitsForMounts(o)
+		return mayFailToMount || len(o.Status.VolumeHealth) > 0
 	case *storagev1.VolumeAttachment:
 		return m.cfg.Drivers.Has(o.Spec.Attacher)
 	case *v1.Node, *storagev1.CSINode:

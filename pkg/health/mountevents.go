@@ -8,6 +8,9 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 const (
@@ -25,37 +28,60 @@ const (
 // Kubernetes shows the cause of a failed mount only in the event's message.
 var (
 	missingObject = regexp.MustCompile(`(?i)(secret|configmap)s? "[^"]*" not found`)
-	stillAtWork   = regexp.MustCompile(`code = (DeadlineExceeded|Aborted)`)
+	stillAtWork   = regexp.MustCompile(`code = (DeadlineExceeded|Canceled|Aborted)|context deadline exceeded`)
+	noPlugin      = regexp.MustCompile(`not found in the list of registered CSI drivers|code = Unavailable desc = connection error`)
 )
 
 // reasonsAfterMount are those of the events that the kubelet sends only once a pod has all its volumes.
 var reasonsAfterMount = []string{"Pulling", "Pulled", "Started", "FailedCreatePodSandBox"}
 
-// lastingMountError returns the last error of a mount that has failed for long enough by the kubelet's clock, or "".
-func lastingMountError(events []v1.Event, w mountWait, confirmAfter time.Duration) (message string) {
+// lastingMountError returns the last error of a mount that has failed for long enough by the kubelet's clock, and a
+// summary of all its errors. Otherwise the message is empty.
+func lastingMountError(events []v1.Event, w mountWait, confirmAfter time.Duration) (message string, errs volume.MountErrors) {
 	events = slices.DeleteFunc(slices.Clone(events), func(e v1.Event) bool { return e.InvolvedObject.UID != w.uid })
 	mountedAt := lastMountedAt(events)
-	var first, last time.Time
+
 	for i := range events {
 		e := &events[i]
-		if !isMountError(e, w.pv) || !e.LastTimestamp.After(mountedAt) {
+		if !isMountError(e) || !e.LastTimestamp.After(mountedAt) {
 			continue
 		}
-		if from := e.FirstTimestamp.Time; first.IsZero() || from.Before(first) {
-			first = from
+
+		// An eviction takes all of the pod's volumes along, so a call for any of them counts.
+		if stillAtWork.MatchString(e.Message) {
+			errs.TimedOut = true
 		}
-		if to := e.LastTimestamp.Time; !to.Before(last) {
-			last, message = to, e.Message
+		if !strings.Contains(e.Message, fmt.Sprintf(" failed for volume %q", w.pv)) {
+			continue
+		}
+
+		errs.First = move.Earlier(errs.First, e.FirstTimestamp.Time)
+		if !e.LastTimestamp.Time.Before(errs.Last) {
+			errs.Last = e.LastTimestamp.Time
+			message = e.Message
 		}
 	}
+	errs.NoPlugin = noPlugin.MatchString(message)
+
 	needed := mountFailureFactor * confirmAfter
-	if stillAtWork.MatchString(message) {
+	if errs.TimedOut {
 		needed = slowMountFactor * confirmAfter
 	}
-	if last.Sub(first) <= needed {
-		return ""
+	if errs.Last.Sub(errs.First) <= needed {
+		return "", errs
 	}
-	return message
+	return message, errs
+}
+
+// laterMountErrors returns the more recent of two summaries. It keeps a timeout of either one, because the event about
+// a timeout expires after an hour, and the driver's call can last longer.
+func laterMountErrors(a, b volume.MountErrors) volume.MountErrors {
+	later := b
+	if a.Last.After(b.Last) {
+		later = a
+	}
+	later.TimedOut = a.TimedOut || b.TimedOut
+	return later
 }
 
 // lastMountedAt returns when a pod's events last showed it with all its volumes, or zero.
@@ -68,9 +94,9 @@ func lastMountedAt(events []v1.Event) (at time.Time) {
 	return at
 }
 
-// isMountError reports whether an event is about a PersistentVolume that did not mount. A missing Secret or ConfigMap
+// isMountError reports whether an event is about a volume that did not mount. A missing Secret or ConfigMap
 // does not count, because it is missing on every node.
-func isMountError(e *v1.Event, pv string) bool {
+func isMountError(e *v1.Event) bool {
 	failed := e.Reason == reasonFailedMount || e.Reason == reasonFailedMap
-	return failed && strings.Contains(e.Message, fmt.Sprintf(" failed for volume %q", pv)) && !missingObject.MatchString(e.Message)
+	return failed && strings.Contains(e.Message, " failed for volume ") && !missingObject.MatchString(e.Message)
 }

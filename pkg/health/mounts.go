@@ -22,9 +22,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// The node monitor checks only mounted volumes, and a kubelet's report alone moves no pod that waits for its
-// mount. A pod on a node whose path to the volume is broken would therefore wait forever. So its events about
-// failed mounts count as a report.
+// The node monitor checks only mounted volumes, so a pod's events about failed mounts count as a report of their own.
+// It shows the pod as down. Whether the pod also moves is for pkg/failover to decide, and by default it does not.
 
 // reasonMountFails is the reason of the condition made from those events.
 const reasonMountFails = "MountFails"
@@ -59,7 +58,7 @@ func (m *Monitor) checkMounts(ctx context.Context) error {
 		if s.Source == volume.SourceMount || s.MountFails {
 			waiting[s.Key.Handle] = append(waiting[s.Key.Handle], s.Key.Node) // to see the mount succeed
 		}
-		if m.mayFailToMount(s) {
+		if hasLeftAfterFailing(s) {
 			suspects[s.Key.Handle] = append(suspects[s.Key.Handle], s.Key.Node)
 		}
 	}
@@ -95,34 +94,10 @@ func (m *Monitor) nodesWithWaitingPods() map[volume.Handle][]string {
 	return byVolume
 }
 
-// mayFailToMount reports whether a status shows that its volume has failed on its node. A failed mount alone does not,
-// since any tenant can cause one.
-func (m *Monitor) mayFailToMount(s Status) bool {
-	switch {
-	case s.Source == volume.SourceMount:
-		return false
-	case s.Suspect() && s.Confirmed:
-		return true
-	case s.Source == volume.SourcePodStatus && s.State == volume.StateDegraded: // as markUnmounted leaves it
-		return slices.ContainsFunc(m.listers.podsByNode(s.Key.Node), func(pod *v1.Pod) bool {
-			return m.waitsForInaccessible(pod, s.Key.Handle)
-		})
-	}
-	return false
-}
-
-// waitsForInaccessible reports whether a pod waits for its volumes while the kubelet reports this one inaccessible.
-func (m *Monitor) waitsForInaccessible(pod *v1.Pod, handle volume.Handle) bool {
-	if kube.Finished(pod) || volumesMounted(pod) {
-		return false
-	}
-	for _, entry := range pod.Status.VolumeHealth {
-		pv, _ := volumeOfPod(pod, entry.Name, &m.listers)
-		if handleOf(m.cfg.Drivers, pv) == handle && hasKind(conditionsOf(entry.HealthConditions), volume.Inaccessible) {
-			return true
-		}
-	}
-	return false
+// hasLeftAfterFailing reports whether a status shows that its volume has failed on its node, and has left it. A failed
+// mount does not count: any tenant can cause one, and so does storage that is late.
+func hasLeftAfterFailing(s Status) bool {
+	return s.Source != volume.SourceMount && s.Suspect() && s.Confirmed
 }
 
 // checkMountsOf checks a volume on the failed, the unproven and some other nodes, and returns those that now count as
@@ -239,10 +214,12 @@ func (m *Monitor) readMount(ctx context.Context, w mountWait) ([]volume.Reading,
 	if err != nil {
 		return nil, fmt.Errorf("listing the events of pod %s: %w", w.pod, err)
 	}
-	message := lastingMountError(events.Items, w, m.cfg.ConfirmAfter)
+	message, errs := lastingMountError(events.Items, w, m.cfg.ConfirmAfter)
 	if message == "" {
 		return nil, nil
 	}
+
+	reading.Mount = errs
 	reading.Conditions = []volume.Condition{{Kind: volume.Inaccessible, Reason: reasonMountFails, Message: text.Truncate(message, text.MaxMessage)}}
 	return []volume.Reading{reading}, nil
 }
@@ -264,12 +241,18 @@ func isFailing(readings []volume.Reading) bool {
 	return slices.ContainsFunc(readings, func(r volume.Reading) bool { return !r.Healthy() })
 }
 
-// endMounts ends the mount reports of a pod that was deleted (nil), was recreated or has finished.
+// endMounts ends the mount reports of a pod that has its volumes, was deleted (nil), was recreated or has finished.
 func (m *Monitor) endMounts(name types.NamespacedName, pod *v1.Pod, now time.Time) {
 	for o, w := range m.mountWaits {
-		if w.pod == name && hasEnded(w.uid, pod) {
+		switch {
+		case w.pod != name:
+		case hasEnded(w.uid, pod):
 			m.tracker.objectGone(o, now)
 			delete(m.mountWaits, o)
+		case !move.WaitsForMounts(pod):
+			// Otherwise a pod that works would count as down until the next check of the mounts.
+			mounted := volume.Reading{Key: w.key, Source: volume.SourceMount, Started: now}
+			m.tracker.observeObject(o, []volume.Reading{mounted}, now)
 		}
 	}
 }

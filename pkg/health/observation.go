@@ -37,6 +37,8 @@ type observation struct {
 	stalled bool
 	// transient is true if the state says nothing about the node's path to the volume, and so ends with its report.
 	transient bool
+	// mount is set only for volume.SourceMount.
+	mount volume.MountErrors
 	// since is when the current state was first reported.
 	since time.Time
 	// confirmedAt is zero until enough answers, or age and a check, confirm it.
@@ -193,7 +195,8 @@ func (e *entry) status(key volume.Key) Status {
 	if s := e.suspicion; s != nil {
 		status.PathLost = s.observation.showsLostPath(s.source)
 	}
-	for o, obs := range e.observations {
+	for _, o := range e.origins() {
+		obs := e.observations[o]
 		status.PathLost = status.PathLost || obs.showsLostPath(o.source)
 		if obs.state == volume.StateInaccessible && !obs.remounts() {
 			status.Remount = false
@@ -203,6 +206,7 @@ func (e *entry) status(key volume.Key) Status {
 		if o.source == volume.SourceMount && obs.failing() {
 			status.MountFails = true
 		}
+		status.Mount = laterMountErrors(status.Mount, obs.mount)
 	}
 	return status
 }

@@ -192,6 +192,7 @@ func (t *tracker) observeStored(o origin, r volume.Reading) {
 	state, worst := classify(r.Conditions)
 	obs := t.ensureObservation(r.Key, o)
 	changed := obs.update(state, worst, r.Conditions, r.Started)
+	obs.mount = laterMountErrors(obs.mount, r.Mount)
 	if changed || o.source == volume.SourceMount { // a mount is tried again once the fence is lifted
 		obs.transient = t.isTransient(o.source, r.Key.Node)
 	}

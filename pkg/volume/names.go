@@ -22,6 +22,9 @@ const (
 	// AnnotationStallTimeout on a pod, else on its volume's StorageClass: how long I/O may hang without
 	// an error before the pod is moved, such as "5m".
 	AnnotationStallTimeout = "ha-sidecar.io/stall-timeout"
+	// AnnotationMountTimeout on a pod, else on its volume's StorageClass: how long a mount may keep failing before the
+	// pod is evicted, such as "5m". Without it, or with "0" or "off", the pod stays.
+	AnnotationMountTimeout = "ha-sidecar.io/mount-timeout"
 	// AnnotationPaused on a CSIDriver or a Node pauses moves, for example for maintenance. The value is a
 	// free-form reason; one that means no, such as "false", pauses nothing.
 	AnnotationPaused = "ha-sidecar.io/paused"
@@ -42,6 +45,9 @@ const (
 
 	// AnnotationPowerFence is on a Node for as long as its power fence lasts.
 	AnnotationPowerFence = "ha-sidecar.io/power-fence"
+	// AnnotationFailedNodes on a PersistentVolume lists the nodes on which the volume has failed or was fenced, until it
+	// is mounted there again.
+	AnnotationFailedNodes = "ha-sidecar.io/failed-nodes"
 	// AnnotationUnmountableOn on a PersistentVolume lists the nodes that could not mount it after a failover, until
 	// they use a volume of the same storage.
 	AnnotationUnmountableOn = "ha-sidecar.io/unmountable-on"

@@ -57,7 +57,7 @@ const (
 	// by the kubelet. Confirmed by age.
 	SourceCSINodeStatus Source = "csinode-status"
 	// SourceMount: the kubelet's events about a volume that it cannot mount for a
-	// pod, on a node where the volume failed before. Confirmed by age.
+	// pod. Confirmed by age.
 	SourceMount Source = "mount"
 	// SourceNode: the node's Ready condition, once the node has stopped responding.
 	// Confirmed by a live read of the Node and its Lease.
@@ -84,6 +84,19 @@ type Reading struct {
 	// Spread is how much later another node may report the same failure. Confirmation waits that long, so
 	// that a storage failure is not treated as the failure of one node.
 	Spread time.Duration
+	// Mount is set only by SourceMount.
+	Mount MountErrors
+}
+
+// MountErrors sums up the kubelet's events about a volume that it cannot mount for a pod.
+type MountErrors struct {
+	// First and Last are the times of the first and the latest error, by the kubelet's clock.
+	First, Last time.Time
+	// TimedOut is true if a call to the driver for any of the pod's volumes has timed out. That call may still be
+	// checking or creating a filesystem, whatever the driver has answered since.
+	TimedOut bool
+	// NoPlugin is true if the latest attempt has not reached the driver's node plugin.
+	NoPlugin bool
 }
 
 // Healthy reports whether the reading is an explicit healthy answer.

@@ -54,6 +54,8 @@ type Verdict struct {
 	SuspectUntil time.Time
 	// MountFails is true if a pod on the node is confirmed to be stuck mounting the volume.
 	MountFails bool
+	// Mount has the errors of that pod.
+	Mount MountErrors `json:",omitzero"`
 	// PathLost is true if the node is, or was last, confirmed not to reach the volume, even if Source is another report.
 	PathLost bool
 	// Remount is true if only the mount has failed. The node may use the volume again after unmounting it.

@@ -29,8 +29,11 @@ func (b *Budget) expectHold(g Grant) {
 
 // CheckHeldNodes makes a move wait that would hold one node too many. Nodes that are not Ready do not count: they
 // accept no pods anyway, and their repair may take long.
-func (b *Budget) CheckHeldNodes(r Request) move.Findings {
-	counted := slices.DeleteFunc(sets.List(b.held), func(name string) bool { return !b.seen.StateOf(name).Ready() })
+func (b *Budget) CheckHeldNodes(r Request) move.Findings { return b.CheckHeldNodesAmong(b.held, r) }
+
+// CheckHeldNodesAmong is CheckHeldNodes for a caller that knows of more holds.
+func (b *Budget) CheckHeldNodesAmong(held sets.Set[string], r Request) move.Findings {
+	counted := slices.DeleteFunc(sets.List(held), func(name string) bool { return !b.seen.StateOf(name).Ready() })
 	if b.limit == NoLimit || len(counted) < b.limit {
 		return nil
 	}

@@ -17,6 +17,8 @@ type Finding struct {
 	Note string
 	// ByFence is true if a fence that covers the volume has refused it.
 	ByFence bool
+	// KeepsPod is true if deleting the pod would do harm, so that status must not print that command.
+	KeepsPod bool
 	// Until is when the finding may expire. It is zero if only a change in the cluster can end it.
 	Until time.Time
 }

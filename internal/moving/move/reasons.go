@@ -89,6 +89,7 @@ const (
 	RequiredPodAffinity Reason = "RequiredPodAffinity"
 	MayNotStop          Reason = "MayNotStop"
 	FencedIfAllFail     Reason = "FencedIfAllFail"
+	MountFails          Reason = "MountFails"
 	MountsNowhere       Reason = "MountsNowhere"
 	MountNotMoved       Reason = "MountNotMoved"
 	MountMoveDelayed    Reason = "MountMoveDelayed"

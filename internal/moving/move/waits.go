@@ -35,6 +35,12 @@ var waits = []Row{
 	{Reason: Unconfirmed, Effect: Delays, Pages: WithLateFence, Deadline: problemAfter(2 * time.Minute), Meaning: "the failure is not confirmed yet", Remedy: "if this lasts, check the node and its node monitor"},
 	{Reason: Stalled, Effect: Delays, Pages: AtDeadline, Deadline: endsAfter("ha-sidecar.io/stall-timeout, 2m by default", "the pod is moved"), EventAtOnce: true, Meaning: "I/O hangs without an error, which the storage may ride out", Remedy: "annotation ha-sidecar.io/stall-timeout on the pod or StorageClass changes this wait"},
 	{
+		Reason: MountFails, Effect: Delays, Pages: AtDeadline, Deadline: problemAfter(5 * time.Minute), Action: DeletePod,
+		Meaning:    "the pod cannot mount, and the kubelet keeps trying",
+		Remedy:     "read the pod's FailedMount events; if its node is at fault, cordon the node and delete the pod",
+		Prevention: "read the pod's FailedMount events",
+	},
+	{
 		Reason: MountMoveDelayed, Effect: Delays, Pages: AtDeadline, Deadline: endsAfter("1m after another failure, or 90s after the last such move in the pod's namespace", "the pod is evicted"),
 		Meaning:    "the pod cannot mount, and waits for other moves",
 		Remedy:     "read the pod's FailedMount events; if its node is at fault, drain the node",

@@ -64,7 +64,7 @@ func (f Finding) WayOut(s Subject, pod *v1.Pod) (remedy, command string) {
 		command = "kubectl uncordon " + s.Node
 	case row.Action == Resume && s.NodePaused:
 		command = "kubectl annotate node " + s.Node + " " + volume.AnnotationPaused + "-"
-	case row.Action == DeletePod && pod.Spec.NodeName == s.Node && pod.DeletionTimestamp == nil:
+	case row.Action == DeletePod && !f.KeepsPod && pod.Spec.NodeName == s.Node && pod.DeletionTimestamp == nil:
 		command = "kubectl delete pod -n " + pod.Namespace + " " + pod.Name
 		if !s.NodeHeld {
 			return f.RemedyFor(s) + "; the cordon keeps its successor off the node, so undo it once the volumes work there", "kubectl cordon " + s.Node + " && " + command

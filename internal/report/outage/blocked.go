@@ -49,6 +49,9 @@ func (o *outage) describe(e explanation, subject move.Subject, now time.Time) st
 	}
 	w := nextWait(o, out, e.why.Until, now)
 	w.Since = cmp.Or(e.since, w.Since)
+	if e.why.Reason == move.MountFails {
+		w.Since = move.Earlier(o.since, waitingSince(o.pod)) // the pod has waited for a minute before its errors count
+	}
 	if o.kind == status.Stuck && e.step == status.Starting {
 		w.Deadline = o.since.Add(moveDueAfter) // nothing is known to have failed, and a platform may be slow
 	}
@@ -124,7 +127,7 @@ func (o *outage) blockedAt(e explanation) time.Time {
 
 // expectsProgress is false where nothing is known to end the outage, although it is too young to be blocked.
 func (o *outage) expectsProgress(e explanation) bool {
-	unexplained := o.kind == status.Stuck || e.lastError != "" || e.uncertain || o.relapsed || e.why.Reason == move.Unscheduled
+	unexplained := o.kind == status.Stuck || e.lastError != "" || e.uncertain || o.relapsed || e.why.Reason == move.Unscheduled || e.why.Reason == move.MountFails
 	return !unexplained && e.why.Effect() == move.Delays
 }
 

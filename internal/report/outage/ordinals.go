@@ -1,31 +1,20 @@
 package outage
 
 import (
-	"fmt"
-
-	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/utils/ptr"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// LowerOrdinalDown returns the name of the pod that keeps a StatefulSet from recreating this one, or "". With the
-// policy OrderedReady, that is the first pod with a lower ordinal that is missing or not Ready.
+// LowerOrdinalDown returns the name of the pod that keeps a StatefulSet from recreating this one, or "".
 func (t *Tracker) LowerOrdinalDown(pod *v1.Pod) string {
 	set := t.reader.StatefulSet(move.StatefulSetOf(pod))
-	if set == nil || set.Spec.PodManagementPolicy != appsv1.OrderedReadyPodManagement {
-		return ""
-	}
-	first, own := int(ptr.Deref(set.Spec.Ordinals, appsv1.StatefulSetOrdinals{}).Start), move.ReplicaOf(pod).Ordinal
-	for ordinal := first; ordinal < own; ordinal++ {
-		name := fmt.Sprint(set.Name, "-", ordinal)
-		if lower, err := t.pods.Pods(pod.Namespace).Get(name); err != nil || !isActive(lower) || !move.IsReady(lower) {
-			return name
-		}
-	}
-	return ""
+	return move.LowerOrdinalDown(set, pod, func(name types.NamespacedName) *v1.Pod {
+		lower, _ := t.pods.Pods(name.Namespace).Get(name.Name) // nil if it is missing
+		return lower
+	})
 }
 
 // AwaitLowerOrdinal explains that a pod gets no successor until another pod of its StatefulSet is Ready.

@@ -41,6 +41,11 @@ func isStallTimeout(value string) bool {
 	return valid
 }
 
+func isMountTimeout(value string) bool {
+	_, valid := move.ParseMountTimeout(value)
+	return valid
+}
+
 var settings = []setting{
 	{volume.ScopeKey, []string{"Pod", "PersistentVolumeClaim", "StatefulSet", "Namespace"}, "enabled or disabled", move.IsScope},
 	{volume.AnnotationAllowUnsafe, []string{"Pod"}, "true or false", isBool},
@@ -48,6 +53,7 @@ var settings = []setting{
 	{volume.AnnotationNetworkFilesystem, []string{"PersistentVolumeClaim", "StorageClass"}, "true or false", isBool},
 	{volume.AnnotationFenceVeto, []string{"Namespace"}, "ignore", move.IgnoresVeto},
 	{volume.AnnotationStallTimeout, []string{"Pod", "StorageClass"}, "a duration with a unit, such as 90s", isStallTimeout},
+	{volume.AnnotationMountTimeout, []string{"Pod", "StorageClass"}, "a duration with a unit, such as 5m, or off", isMountTimeout},
 	{annotationForecast, []string{"Pod", "PersistentVolumeClaim"}, "enabled or disabled", isSwitch},
 	{key: classfence.Annotation, kinds: []string{"StorageClass"}}, // classfence reports an unknown value
 	{key: volume.AnnotationPaused, kinds: []string{"Node", "CSIDriver"}},

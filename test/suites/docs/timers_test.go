@@ -162,7 +162,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"confirmation time":    {flag("interval") + in("pkg/health/nodereports", "reportDelay")},
 		"report lifetime":      {in("pkg/health/nodereports", "reportGrace"), in("pkg/health/nodereports", "stallGrace")},
 		"stall timeout":        {in("pkg/failover/stall", "defaultStallTimeout")},
-		"mount timeout":        {confirm * time.Duration(count("pkg/health/mountevents", "mountFailureFactor")), confirm * time.Duration(count("pkg/health/mountevents", "slowMountFactor"))},
+		"failing mount":        {confirm * time.Duration(count("pkg/health/mountevents", "mountFailureFactor")), confirm * time.Duration(count("pkg/health/mountevents", "slowMountFactor"))},
 		"release timeout":      {move.Unmounting.Deadline().After, move.NotReadyStopping.Deadline().After},
 		"hold-off":             {flag("hold-off")},
 		"eviction deadline":    {flag("evict-deadline")},

@@ -118,6 +118,7 @@ func TestPodThatArrivesDuringAStallDelaysNoFenceAndLeavesBehindIt(t *testing.T) 
 	playWithTwoVolumes(t, func(w *world) {
 		w.each(func(m *machine) {
 			hangIO(m, "db-1", "db-10")
+			w.setMountTimeout("1m")
 			w.failMountsOf(loginFails, m.name)
 			w.addWorkload("db-new", m.name, blockDriver)
 			m.neverUnmounts = uniqueName("db-new")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
@@ -18,33 +19,25 @@ import (
 
 const loginFails = "rpc error: code = Internal desc = the iSCSI login has failed"
 
-// mountRetryAfter returns how long after its first attempt the kubelet tries a mount that has failed so many times. The
-// pause begins at 500 ms and doubles up to 122 s, as in Kubernetes' package exponentialbackoff.
-func mountRetryAfter(failures int32) (total time.Duration) {
-	pause := 500 * time.Millisecond
-	for range failures {
-		total += pause
-		pause = min(2*pause, 122*time.Second)
+// setMountTimeout annotates the StorageClasses of both drivers.
+func (w *world) setMountTimeout(value string) {
+	for _, name := range []string{blockDriver, filesDriver} {
+		if fakeapi.Get[storagev1.StorageClass](w.api, "", name) == nil {
+			w.api.Add(&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: name})
+		}
+		fakeapi.Edit(w.api, "", name, func(class *storagev1.StorageClass) {
+			metav1.SetMetaDataAnnotation(&class.ObjectMeta, "ha-sidecar.io/mount-timeout", value)
+		})
 	}
-	return total
 }
 
-// failMount writes the kubelet's event for a failed mount.
-func (w *world) failMount(pod *v1.Pod, cause string) {
-	if podCondition(pod, v1.ContainersReady).Status != v1.ConditionFalse {
-		w.editPod(pod.Name, setWaiting)
-	}
-	name := "mount-" + string(pod.UID)
-	switch event := fakeapi.Get[v1.Event](w.api, namespace, name); {
-	case event == nil:
-		w.api.Add(&v1.Event{
-			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, InvolvedObject: v1.ObjectReference{UID: pod.UID}, Reason: "FailedMount",
-			Message:        fmt.Sprintf("MountVolume.MountDevice failed for volume %q : %s", pod.Spec.Volumes[0].PersistentVolumeClaim.ClaimName, cause),
-			FirstTimestamp: metav1.Now(), LastTimestamp: metav1.Now(), Count: 1,
-		})
-	case time.Since(event.FirstTimestamp.Time) >= mountRetryAfter(event.Count):
-		fakeapi.Edit(w.api, namespace, name, func(e *v1.Event) { e.LastTimestamp, e.Count = metav1.Now(), e.Count+1 })
-	}
+// playWithMountTimeout is play in a cluster whose pods are evicted once a mount has failed for a minute.
+func playWithMountTimeout(t *testing.T, s setup, scenario func(w *world)) {
+	t.Helper()
+	play(t, s, func(w *world) {
+		w.do(func() { w.setMountTimeout("1m") })
+		scenario(w)
+	})
 }
 
 // failMountsOf makes new mounts fail for the workloads whose names contain "new", on some nodes or else on all.
@@ -78,11 +71,29 @@ func (w *world) wantOnlyEvictions(want int) {
 	})
 }
 
+func TestPodThatCannotMountStaysByDefaultAndPagesAfterFiveMinutes(t *testing.T) {
+	play(t, withEachFence["detach"], func(w *world) {
+		w.do(func() {
+			w.failMountsOf(loginFails, "n4")
+			w.addWorkload("db-new", "n4", blockDriver)
+		})
+
+		w.run(290 * time.Second)
+		w.wantMention(w.status().Instance.Outages, "MountFails", "iSCSI login", "kubectl cordon n4 && kubectl delete pod -n ns db-new", "Pages:false")
+
+		w.run(20 * time.Second)
+		w.wantMention(w.status().Instance.Outages, "Pages:true")
+
+		w.run(15 * time.Minute)
+		w.wantOnlyEvictions(0)
+	})
+}
+
 func TestPodThatCannotMountRunsElsewhere(t *testing.T) {
 	for fence, s := range withEachFence {
 		t.Run(fence, func(t *testing.T) {
 			s.fixedPlacement = true // the scheduler prefers n4
-			play(t, s, func(w *world) {
+			playWithMountTimeout(t, s, func(w *world) {
 				w.do(func() { w.failMountsOf(loginFails, "n4"); w.addWorkload("db-new", "n4", blockDriver) })
 				w.run(time.Minute)
 				w.wantNothingStopped()
@@ -98,7 +109,7 @@ func TestPodThatCannotMountRunsElsewhere(t *testing.T) {
 }
 
 func TestAllPodsLeaveANodeThatMountsNothing(t *testing.T) {
-	play(t, setup{defaultLimit: true, fixedPlacement: true}, func(w *world) {
+	playWithMountTimeout(t, setup{defaultLimit: true, fixedPlacement: true}, func(w *world) {
 		w.do(func() { w.failMountsOf(loginFails, "n4"); w.addShareUser("wiki-new", "n4", "share") })
 		for i := range 20 {
 			w.do(func() { w.addWorkload(fmt.Sprint("db-new-", i), "n4", blockDriver) })
@@ -111,7 +122,7 @@ func TestAllPodsLeaveANodeThatMountsNothing(t *testing.T) {
 }
 
 func TestPodThatCannotMountAfterARebootRunsElsewhere(t *testing.T) {
-	play(t, setup{defaultLimit: true, fixedPlacement: true}, func(w *world) {
+	playWithMountTimeout(t, setup{defaultLimit: true, fixedPlacement: true}, func(w *world) {
 		w.do(func() { w.addWorkload("db-new", "n4", blockDriver) })
 		w.await("the pod runs", time.Minute, w.allRun)
 		w.each(func(m *machine) { w.failMountsOf(loginFails, m.name); w.reboot(m) }, "n4")
@@ -122,7 +133,7 @@ func TestPodThatCannotMountAfterARebootRunsElsewhere(t *testing.T) {
 func TestVolumeThatMountsNowhereIsTriedOnOneOtherNode(t *testing.T) {
 	for _, leaderLasts := range []time.Duration{time.Hour, 140 * time.Second, 200 * time.Second} {
 		t.Run(leaderLasts.String(), func(t *testing.T) {
-			play(t, withEachFence["detach"], func(w *world) {
+			playWithMountTimeout(t, withEachFence["detach"], func(w *world) {
 				w.do(func() { w.failMountsOf("wrong fs type, bad option"); w.addWorkload("db-new", "n1", blockDriver) })
 				for end := time.Now().Add(6 * time.Minute); time.Now().Before(end); w.run(min(leaderLasts, 10*time.Minute)) {
 					w.do(func() { w.kill(0) })
@@ -152,7 +163,7 @@ func TestFailedMountThatNoNodeWouldMendMovesNothing(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, withEachFence["detach"], func(w *world) {
+			playWithMountTimeout(t, withEachFence["detach"], func(w *world) {
 				w.do(func() { w.failMountsOf(loginFails); prepare(w) })
 				w.run(4 * time.Minute)
 				w.wantOnlyEvictions(0)
@@ -167,7 +178,7 @@ func TestFailedMountLeadsToNoFenceAndNoLongHold(t *testing.T) {
 		"the driver is not through": func(_ *world, m *machine) { m.neverUnmounts = uniqueName("db-new") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, withEachFence["detach"], func(w *world) {
+			playWithMountTimeout(t, withEachFence["detach"], func(w *world) {
 				w.each(func(m *machine) {
 					w.failMountsOf(loginFails)
 					w.addWorkload("db-new", m.name, blockDriver)
@@ -183,7 +194,7 @@ func TestFailedMountLeadsToNoFenceAndNoLongHold(t *testing.T) {
 }
 
 func TestEachPodThatLandsOnABrokenNodeLeavesAsSoon(t *testing.T) {
-	play(t, setup{defaultLimit: true, fixedPlacement: true}, func(w *world) {
+	playWithMountTimeout(t, setup{defaultLimit: true, fixedPlacement: true}, func(w *world) {
 		for i := range 7 {
 			w.do(func() { w.failMountsOf(loginFails, "n4"); w.addWorkload(fmt.Sprint("db-new-", i), "n4", blockDriver) })
 			w.await("the pod runs elsewhere", 3*time.Minute, w.allRun)
@@ -192,7 +203,7 @@ func TestEachPodThatLandsOnABrokenNodeLeavesAsSoon(t *testing.T) {
 }
 
 func TestPodThatTwoHoldsHaveNotMovedGetsNoThird(t *testing.T) {
-	play(t, setup{defaultLimit: true, fixedPlacement: true}, func(w *world) {
+	playWithMountTimeout(t, setup{defaultLimit: true, fixedPlacement: true}, func(w *world) {
 		w.do(func() { w.addWorkload("db-new", "n4", blockDriver); w.addBudget("db-new") })
 		w.await("the pod runs", time.Minute, w.allRun)
 		w.each(func(m *machine) { w.failMountsOf(loginFails, m.name); w.reboot(m) }, "n4")
@@ -221,7 +232,7 @@ func TestFailedMountsDelayNoOtherFailover(t *testing.T) {
 			t.Run(fmt.Sprint(name, " after ", after), func(t *testing.T) {
 				s := withEachFence["detach"]
 				s.nodes = 3
-				play(t, s, func(w *world) {
+				playWithMountTimeout(t, s, func(w *world) {
 					w.do(w.addUnmountablePods)
 					w.run(after)
 					w.wantRescueAfter(tc.fail, "n1", 0, tc.within)
@@ -232,7 +243,7 @@ func TestFailedMountsDelayNoOtherFailover(t *testing.T) {
 }
 
 func TestFailedMountsOfOneNamespaceHoldEachNodeOnlyBriefly(t *testing.T) {
-	play(t, withEachFence["detach"], func(w *world) {
+	playWithMountTimeout(t, withEachFence["detach"], func(w *world) {
 		w.do(w.addUnmountablePods)
 		held, most := 0, 0
 		for range 15 * 60 {
