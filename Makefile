@@ -213,7 +213,6 @@ UNITS = $$($(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{e
 unit: $(BIN)/gotestsum $(if $(RACE),race) ## Unit tests; RACE=1 with the race detector (a C compiler); PKGS=./pkg/x TESTFLAGS="-run TestX"
 	$(if $(RACE),,CGO_ENABLED=0) $(call report,unit,pkgname-and-test-fails) $(if $(RACE),-race) -vet=off -timeout 30m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(UNITS),$(PKGS))
 
-# With the race detector the model takes up to 35 minutes and 19 GiB, so only make integration runs it that way.
 .PHONY: model model-quick model-slow
 model: ## The whole program against a model of a cluster, in virtual time; TESTFLAGS="-run TestX"
 model-slow: ## The model's slowest tests, which make test does not run
@@ -266,18 +265,18 @@ faults: $(RIG) $(ADDONS) $(BIN)/csi-attacher $(BIN)/snapshot-controller ## Kill 
 
 FIRST ?= 1
 HISTORIES ?= 1000
-PROPERTIES ?= TestUntidyHistories TestNeverWorseThanKubernetesAlone TestOrdinaryDaysCostNothing TestSecondFailures TestOnCall
+PROPERTIES ?= TestRandomFaults TestMoreProtectionLosesNoRescue TestUntidyHistories TestNeverWorseThanKubernetesAlone TestOrdinaryDaysCostNothing TestSecondFailures TestOnCall
 
-# A process keeps some memory of each history, so each batch of 25 has its own.
-.PHONY: histories
-histories: ## Check in 1000 random histories each that waits end, status is true, pages are needed, ordinary days stop nothing and second failures are as quick (FIRST=seed)
-	CGO_ENABLED=0 $(GO) test -c -o $(BIN)/model.test ./test/suites/model
-	$(BIN)/model.test -test.run TestMoreProtection -histories $$(($(HISTORIES) / 2)) -first $(FIRST)
-	@rm -f $(BIN)/histories-*.log
-	@end=$$(($(FIRST) + $(HISTORIES))); \
-		for seed in $$(seq $(FIRST) 25 $$((end - 1))); do for test in $(PROPERTIES); do echo $$test $$seed $$((end - seed < 25 ? end - seed : 25)); done; done | \
-		xargs -P 2 -L 1 sh -c '$(BIN)/model.test -test.v -test.run "^$$0$$" -first $$1 -histories $$2 > $(BIN)/histories-$$0-$$1.log 2>&1'; code=$$?; \
-		awk '/--- FAIL.*\/|^panic/ {print FILENAME, $$0} $$2 == "total" {n[$$3] += $$4} END {for (k in n) print k, n[k]}' $(BIN)/histories-*.log | sort; exit $$code
+.PHONY: $(BIN)/model.test
+$(BIN)/model.test:
+	CGO_ENABLED=0 $(GO) test -vet=off -c -o $@ ./test/suites/model
+
+.PHONY: histories histories-twice
+histories: $(BIN)/model.test ## Check in 1000 random histories each that waits end, status is true, pages are needed, ordinary days stop nothing and second failures are as quick (FIRST=seed HISTORIES=100 PROPERTIES=TestX)
+	@./hack/histories.sh once $< $(FIRST) $(HISTORIES) $(PROPERTIES)
+
+histories-twice: $(BIN)/model.test ## Play each of those seeds twice, and compare the verdicts and the totals; takes the same variables
+	@./hack/histories.sh twice $< $(FIRST) $(HISTORIES) $(PROPERTIES)
 
 .PHONY: guards-sample
 guards-sample:

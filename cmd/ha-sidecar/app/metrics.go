@@ -11,6 +11,8 @@ import (
 	"k8s.io/component-base/metrics"
 	"k8s.io/component-base/metrics/legacyregistry"
 	csitrans "k8s.io/csi-translation-lib"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 )
 
 // callMetrics is csi_sidecar_operations_seconds. As in the upstream sidecars, it has the extra label
@@ -30,7 +32,7 @@ func newCallMetrics() *callMetrics {
 func newManager(driver string, more ...csimetrics.MetricsManagerOption) *manager {
 	options := append([]csimetrics.MetricsManagerOption{
 		csimetrics.WithSubsystem(csimetrics.SubsystemSidecar), csimetrics.WithProcessStartTime(false),
-		csimetrics.WithCustomRegistry(metrics.NewKubeRegistry()),
+		csimetrics.WithCustomRegistry(metricset.NewRegistry()),
 	}, more...)
 	return &manager{csimetrics.NewCSIMetricsManagerWithOptions(driver, options...)}
 }

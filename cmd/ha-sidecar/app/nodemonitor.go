@@ -15,11 +15,11 @@ import (
 	"github.com/spf13/pflag"
 	"k8s.io/component-base/logs"
 	logsapi "k8s.io/component-base/logs/api/v1"
-	"k8s.io/component-base/metrics"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/httpserver"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
@@ -99,7 +99,7 @@ func (o *nodeMonitorOptions) validate() error {
 
 func runNodeMonitor(ctx context.Context, o *nodeMonitorOptions) error {
 	klog.FromContext(ctx).Info("Starting", "version", version.Get().Version, "driver", o.monitor.Drivers.Or(o.monitor.DriverName), "node", o.monitor.NodeName)
-	registry := metrics.NewKubeRegistry()
+	registry := metricset.NewRegistry()
 	clients, err := kube.NewClients(ctx, kube.Config{Kubeconfig: o.kubeconfig, UserAgent: "ha-sidecar-node-monitor/" + version.Get().Version})
 	if err != nil {
 		return err

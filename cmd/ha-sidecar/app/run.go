@@ -17,6 +17,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/httpserver"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/standin"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/telemetry"
@@ -95,7 +96,7 @@ type process struct {
 }
 
 func newProcess(opts *Options) *process {
-	p := &process{opts: opts, registry: metrics.NewKubeRegistry(), calls: newCallMetrics(), elect: &election{}, rights: permissions.NewReadiness(), started: time.Now()}
+	p := &process{opts: opts, registry: metricset.NewRegistry(), calls: newCallMetrics(), elect: &election{}, rights: permissions.NewReadiness(), started: time.Now()}
 	p.debug.elect = p.elect
 	return p
 }

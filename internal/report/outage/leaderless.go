@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
-	"k8s.io/component-base/metrics"
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
@@ -34,7 +33,7 @@ func Read(ctx context.Context, client kubernetes.Interface, namespace string, cl
 		Drivers: volume.ClusterDrivers(nil, nil), Health: idle, Failover: idle,
 		Operations: func() []move.Progress { return nil }, FenceWaits: func() []status.Wait { return nil },
 		StopErasesDisks: localdisks.ErasedByPlatform,
-		Client:          client, Informers: caches, StatefulSets: statefulSets, Registry: metrics.NewKubeRegistry(), Clock: clk,
+		Client:          client, Informers: caches, StatefulSets: statefulSets, Clock: clk,
 	})
 	if err != nil {
 		return nil, err
