@@ -23,14 +23,15 @@ type Change struct {
 
 type changeLog struct {
 	changes []Change
-	// next is closed by the next change. A reader creates it, so it is in the reader's synctest bubble.
-	next chan struct{}
+	// next has a channel for each resource, which its next change closes. A reader creates the channel, so it is in
+	// the reader's synctest bubble.
+	next map[string]chan struct{}
 }
 
 // NewWithLog is New for a server that keeps a log of all changes, which Changes and Connection need.
 func NewWithLog(objects ...runtime.Object) *Server {
 	s := New()
-	s.log = &changeLog{}
+	s.log = &changeLog{next: map[string]chan struct{}{}}
 	s.Add(objects...)
 	return s
 }
@@ -42,14 +43,14 @@ func (s *Server) Changes() []Change {
 	return slices.Clip(s.log.changes)
 }
 
-// changesAfter skips the first n changes. The channel is closed when there are more.
-func (s *Server) changesAfter(n int) ([]Change, <-chan struct{}) {
+// changesAfter skips the first n changes. The channel is closed when the resource has more.
+func (s *Server) changesAfter(n int, resource string) ([]Change, <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.log.next == nil {
-		s.log.next = make(chan struct{})
+	if s.log.next[resource] == nil {
+		s.log.next[resource] = make(chan struct{})
 	}
-	return s.log.changes[n:], s.log.next
+	return s.log.changes[n:], s.log.next[resource]
 }
 
 // Replay returns the objects of a resource that exist after the changes, sorted by namespace and name.
@@ -87,9 +88,9 @@ func (s *Server) write(change watch.EventType, resource schema.GroupVersionResou
 		s.nextVersion(obj) // a watch resumes from the version of its last event
 	}
 	s.log.changes = append(s.log.changes, Change{change, resource.Resource, obj, time.Now(), s.version})
-	if s.log.next != nil {
-		close(s.log.next)
-		s.log.next = nil
+	if next := s.log.next[resource.Resource]; next != nil {
+		close(next)
+		delete(s.log.next, resource.Resource)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -82,13 +83,21 @@ func ParseRequest(req *http.Request) Request {
 	return r
 }
 
+// knownKinds has the kind of each resource that was looked up, because a search of the scheme is slow.
+var knownKinds sync.Map
+
 func (r Request) kind() schema.GroupVersionKind {
 	if r.subresource == "eviction" {
 		return policyv1.SchemeGroupVersion.WithKind("Eviction")
 	}
+	if kind, found := knownKinds.Load(r.gvr); found {
+		return kind.(schema.GroupVersionKind)
+	}
+
 	for name := range scheme.Scheme.KnownTypes(r.gvr.GroupVersion()) {
 		kind := r.gvr.GroupVersion().WithKind(name)
 		if resource, _ := meta.UnsafeGuessKindToResource(kind); resource == r.gvr {
+			knownKinds.Store(r.gvr, kind)
 			return kind
 		}
 	}
@@ -213,6 +222,10 @@ func (c *Connection) selector(r Request, query url.Values) func(Object) bool {
 	}
 	byLabels, err := labels.Parse(query.Get("labelSelector"))
 	must(err)
+	if byFields.Empty() && byLabels.Empty() {
+		return func(Object) bool { return true }
+	}
+
 	return func(obj Object) bool {
 		known := fields.Set{"metadata.name": obj.GetName(), "metadata.namespace": obj.GetNamespace()}
 		if pod, ok := obj.(*v1.Pod); ok {
@@ -246,7 +259,7 @@ func (c *Connection) list(r Request, selects func(Object) bool, offset, limit in
 // watch sends each change after version, delayed by the lag, until ctx ends.
 func (c *Connection) watch(ctx context.Context, w io.Writer, r Request, selects func(Object) bool, version int) error {
 	for read := 0; ; {
-		changes, next := c.Server.changesAfter(read)
+		changes, next := c.Server.changesAfter(read, r.Resource)
 		read += len(changes)
 		for _, change := range changes {
 			if change.Resource != r.Resource || change.version <= version || !selects(change.Object) {

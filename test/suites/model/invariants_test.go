@@ -136,8 +136,13 @@ func (w *world) isMisled(node *v1.Node) bool {
 	return m.on && slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Value == volume.PowerTaintValue(m.bootID()) })
 }
 
-func (w *world) writersOf(name string) []*machine {
-	return slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool { return m.runs[name] == "" || !w.storage.admits(m, name) })
+func (w *world) writersOf(name string) (writers []*machine) {
+	for _, m := range w.machines {
+		if m.runs[name] != "" && w.storage.admits(m, name) {
+			writers = append(writers, m)
+		}
+	}
+	return writers
 }
 
 // checkForcedDeletion is stricter than checkWriters. A real Kubernetes attaches a volume twice once a detach has failed.
