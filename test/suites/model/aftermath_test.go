@@ -3,7 +3,6 @@ package model
 import (
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"testing"
 	"time"
 )
@@ -144,7 +143,7 @@ func TestSecondFailures(t *testing.T) {
 	totals := map[string]int{}
 	for seed := *firstSeed; seed < *firstSeed+*histories; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			f := (&history{random: rand.New(rand.NewPCG(seed, 5))}).drawTwoFailures()
+			f := newHistory(seed, 5).drawTwoFailures()
 			var untouched time.Duration
 			play(t, f.setup, func(w *world) {
 				w.spreadRenewals()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -333,7 +332,7 @@ func TestNeverWorseThanKubernetesAlone(t *testing.T) {
 	var downWith, downAlone int
 	for seed := *firstSeed; seed < *firstSeed+*histories; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			h := &history{random: rand.New(rand.NewPCG(seed, 3))}
+			h := newHistory(seed, 3)
 			with, alone := h.drawPairedHistory().compare(t)
 			downWith, downAlone = downWith+with.secondsDown(), downAlone+alone.secondsDown()
 		})

@@ -11,6 +11,7 @@ import (
 type cluster struct {
 	nodes         int
 	quickKubelets bool
+	nodeMonitor   bool
 	// These have the nodes of one StatefulSet's replicas, of Deployments that share a ReadWriteMany claim, and of
 	// Deployments that each have a ReadWriteOnce claim.
 	replicasOn, shareUsersOn, diskUsersOn []string
@@ -18,6 +19,7 @@ type cluster struct {
 
 func (h *history) drawCluster(leastNodes int) cluster {
 	c := cluster{nodes: leastNodes + h.random.IntN(13-leastNodes), quickKubelets: h.oneIn(3)}
+	c.nodeMonitor = !h.about("node monitor").oneIn(3)
 	someNodes := func(n int) (names []string) {
 		for _, i := range h.random.Perm(min(5, c.nodes))[:n] {
 			names = append(names, fmt.Sprint("n", i))
@@ -34,6 +36,7 @@ func (c cluster) apply(s setup) setup {
 		return s
 	}
 	s.nodes, s.quickKubelets, s.defaultLimit, s.fullLifecycle = c.nodes, c.quickKubelets, true, true
+	s.nodeMonitor = s.nodeMonitor || c.nodeMonitor
 	prepare := s.prepare
 	s.prepare = func(w *world) {
 		c.addWorkloads(w)

@@ -60,8 +60,8 @@ func (w *world) hasControlPlane() bool { return w.controlPlaneWorks((*machine).s
 
 // reportMirrorPods is the part of a kubelet that shows its static pods in the API.
 func (w *world) reportMirrorPods(m *machine) {
-	for c, nodes := range w.roles {
-		if !slices.Contains(nodes, m.name) {
+	for _, c := range []component{etcd, apiServer} {
+		if !slices.Contains(w.roles[c], m.name) {
 			continue
 		}
 		name := string(c) + "-" + m.name

@@ -3,7 +3,6 @@ package model
 import (
 	"encoding/json"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -35,6 +34,13 @@ type night struct {
 	// These name what was drawn.
 	fence, event, obstacle, quirk string
 	victim, other                 *machine
+	// These are details of some events, obstacles and quirks.
+	quirkyWorkload  string
+	changeAfter     time.Duration
+	failingDevice   deviceFunc
+	shutdownReports lastReport
+	// mayEndEarly saves time: most histories end once all pods run and status lists none of them.
+	mayEndEarly bool
 	// changed is the workload that its user changes during the move, or "".
 	changed string
 	// pageDueAfter is when an outage that needs a person must have paged.
@@ -54,12 +60,12 @@ func TestOnCall(t *testing.T) {
 	for i := range *histories {
 		seeds = append(seeds, *firstSeed+i)
 	}
-	logTotals(t, playNights(t, seeds...))
+	logTotals(t, playNights(t, asDrawn, seeds...))
 }
 
 // None of the first seeds pages. These have two hung members of etcd, a failing detach and a disruption budget.
 func TestAdviceEndsOutagesThatPage(t *testing.T) {
-	if totals := playNights(t, 23, 49, 111); totals["endedByTheCommand"] == 0 || totals["endedByTheRepair"] == 0 {
+	if totals := playNights(t, withoutMonitor, 23, 49, 111); totals["endedByTheCommand"] == 0 || totals["endedByTheRepair"] == 0 {
 		t.Errorf("these seeds no longer try both a command and a repair: %v", totals)
 	}
 }
@@ -67,17 +73,22 @@ func TestAdviceEndsOutagesThatPage(t *testing.T) {
 // These have a drained node beside a hiccup, a pod that waits for the trial of others, the limit on holds, a pod that
 // fits only its held node, a new mount beside a stale one, a reboot that is not confirmed, and a lower ordinal.
 func TestOutageBehindAnotherWaitIsJudgedByItsEnd(t *testing.T) {
-	playNights(t, 98, 164, 185, 285, 20135, 20319, 20895)
+	playNights(t, withoutMonitor, 98, 164, 185, 285, 20135, 20319, 20895)
 }
 
-func playNights(t *testing.T, seeds ...uint64) map[string]int {
+func asDrawn(*setup) {}
+
+// withoutMonitor is for seeds that were chosen for what happens when the kubelets report the health of volumes.
+func withoutMonitor(s *setup) { s.nodeMonitor = false }
+
+func playNights(t *testing.T, adjust func(*setup), seeds ...uint64) map[string]int {
 	t.Helper()
 	totals := map[string]int{}
 	for _, seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			var paged bool
 			totals["nights"]++
-			playNight(t, seed, totals, func(n *night) {
+			playNight(t, seed, adjust, totals, func(n *night) {
 				n.leaveUnattended()
 				if paged = len(n.record.pagedAt) > 0; paged {
 					totals["nightsWithAPage"]++
@@ -85,7 +96,7 @@ func playNights(t *testing.T, seeds ...uint64) map[string]int {
 				}
 			})
 			if paged {
-				playNight(t, seed, totals, func(n *night) {
+				playNight(t, seed, adjust, totals, func(n *night) {
 					n.watch(watchedFor, func() bool { return len(n.record.pagedAt) > 0 })
 					n.followStatus()
 				})
@@ -95,23 +106,31 @@ func playNights(t *testing.T, seeds ...uint64) map[string]int {
 	return totals
 }
 
-func playNight(t *testing.T, seed uint64, totals map[string]int, attend func(*night)) {
+func playNight(t *testing.T, seed uint64, adjust func(*setup), totals map[string]int, attend func(*night)) {
 	t.Helper()
 	n := &night{
-		day: &day{history: &history{random: rand.New(rand.NewPCG(seed, 9))}}, totals: totals, pageDueAfter: pagesWithin,
+		day: &day{history: newHistory(seed, 9)}, totals: totals, pageDueAfter: pagesWithin,
 		record: uptime{runs: map[string][]bool{}, uids: map[string][]types.UID{}}, shown: map[int]string{},
 	}
-	play(t, n.drawSetup(), func(w *world) {
+	s := n.drawSetup()
+	adjust(&s)
+
+	var begin func()
+	if n.oneIn(6) {
+		begin = n.drawOrdinaryEvent(s)
+	} else {
+		n.drawFailure()
+		begin = n.strike
+	}
+	n.mayEndEarly = !n.oneIn(4)
+
+	play(t, s, func(w *world) {
 		if !n.noPower {
 			w.testPower(w.lastMachine().name, true)
 		}
 		w.spreadRenewals()
 		w.await("all pods run", time.Minute, w.allRun)
-		if n.oneIn(6) {
-			n.playOrdinaryEvent()
-		} else {
-			n.strike()
-		}
+		begin()
 		attend(n)
 	})
 }
@@ -132,38 +151,67 @@ func (n *night) drawSetup() (s setup) {
 	return c.apply(s)
 }
 
-func (n *night) strike() {
-	var event, obstacle, quirk func(*night)
-	n.event, event = pick(n.history, nightEvents)
-	if n.obstacle, obstacle = pick(n.history, nightObstacles); n.oneIn(3) {
-		n.obstacle, obstacle = "", func(*night) {}
+// drawFailure draws an event, an obstacle and a quirk, and then the details that these need.
+func (n *night) drawFailure() {
+	h := n.history
+	n.event, _ = pick(h, nightEvents)
+	if obstacle, _ := pick(h, nightObstacles); !h.oneIn(3) {
+		n.obstacle = obstacle
 	}
-	if n.quirk, quirk = pick(n.history, nightQuirks); n.oneIn(3) {
-		n.quirk, quirk = "", func(*night) {}
+	if quirk, _ := pick(h, nightQuirks); !h.oneIn(3) {
+		n.quirk = quirk
 	}
-	n.do(func() { quirk(n) })
-	if n.run(quirkLead); n.quirk == "a crash loop" {
-		n.run(rescuedWithin) // A pod that was Ready just before a failure may have crashed because of it.
+
+	switch n.quirk {
+	case "a pod that is never Ready", "a crash loop":
+		n.quirkyWorkload = oneOf(h, nightPod, nightDeployment)
+	case "a scale to zero", "a scale to zero and back", "a deletion", "a rollout":
+		n.quirkyWorkload = oneOf(h, nightPod, nightDeployment)
+		n.changeAfter = h.seconds(5, 70)
 	}
-	n.do(func() { obstacle(n) })
-	n.run(2 * time.Second)
-	n.do(func() { n.logf("FAULT %s", n.describe()); event(n) })
+	if n.obstacle == "a failing device" {
+		n.failingDevice = oneOf(h, hangs, refuses)
+	}
+	if n.event == "a graceful shutdown" {
+		n.shutdownReports = oneOf(h, reportsShutdown, reportsPods, reportsUnmounts)
+	}
 }
 
-// playOrdinaryEvent scrapes while a tool lets the time pass. No tool removes a member of etcd.
-func (n *night) playOrdinaryEvent() {
+func (n *night) strike() {
+	if n.quirk != "" {
+		n.do(func() { nightQuirks[n.quirk](n) })
+	}
+	n.run(quirkLead)
+	if n.quirk == "a crash loop" {
+		n.run(rescuedWithin) // A pod that was Ready just before a failure may have crashed because of it.
+	}
+
+	if n.obstacle != "" {
+		n.do(func() { nightObstacles[n.obstacle](n) })
+	}
+	n.run(2 * time.Second)
+
+	n.logf("FAULT %s", n.describe())
+	n.do(func() { nightEvents[n.event](n) })
+}
+
+// drawOrdinaryEvent returns a function that scrapes while a tool lets the time pass. No tool removes a member of etcd.
+func (n *night) drawOrdinaryEvent(s setup) (begin func()) {
 	var event func(*day)
-	if n.event, event = pick(n.history, ordinaryEvents); n.roles != nil {
+	if n.event, event = pick(n.history, ordinaryEvents); s.roles != nil {
 		n.event = oneOf(n.history, "reboots by kured", "an upgrade of Talos", "a restart of the API server")
 		event = ordinaryEvents[n.event]
 	}
 	if n.event == "expired certificates" { // Only a person ends that.
 		n.event, event = "nothing", func(*day) {}
 	}
-	n.totals["ordinaryNights"]++
-	n.logf("EVENT %s", n.describe())
-	n.afterStep = n.observe
-	event(n.day)
+
+	return func() {
+		n.totals["ordinaryNights"]++
+		n.logf("EVENT %s", n.describe())
+		n.afterStep = n.observe
+		event(n.day)
+	}
 }
 
 // nightEvents last until a person repairs them, unless they say otherwise.
@@ -174,7 +222,7 @@ var nightEvents = map[string]func(*night){
 	"a pulled cord":        func(n *night) { n.unplug(n.victim) },
 	"a shutdown":           func(n *night) { n.shutDown(n.victim) },
 	"a graceful shutdown": func(n *night) {
-		n.shutDownGracefully(n.victim, oneOf(n.history, reportsShutdown, reportsPods, reportsUnmounts))
+		n.shutDownGracefully(n.victim, n.shutdownReports)
 		n.pageDueAfter = longOutagePagesWithin // It cannot be told from a reboot until the time for a boot is over.
 	},
 	"a crash and a quick boot": func(n *night) { n.reboot(n.victim) },
@@ -191,7 +239,7 @@ var nightObstacles = map[string]func(*night){
 	"a disruption budget": func(n *night) { n.addBudget(nightPod) },
 	"a hung attacher":     func(n *night) { n.attacher.down = n.detachFence },
 	"a failing detach":    func(n *night) { n.attacher.fails = n.detachFence },
-	"a failing device":    func(n *night) { n.devices[n.victim.name] = oneOf(n.history, hangs, refuses) },
+	"a failing device":    func(n *night) { n.devices[n.victim.name] = n.failingDevice },
 	"a pause":             func(n *night) { n.annotate(n.victim.name, volume.AnnotationPaused, "true") },
 	"no other node":       func(n *night) { n.confineToZone(n.victim) },
 	"a cordon": func(n *night) {
@@ -205,8 +253,8 @@ const quirkLead = 40 * time.Second
 
 // nightQuirks are what a workload or its user does, whatever becomes of its node.
 var nightQuirks = map[string]func(*night){
-	"a pod that is never Ready": func(n *night) { n.giveOwnFault(n.drawWorkload(), failsReadiness) },
-	"a crash loop":              func(n *night) { n.giveOwnFault(n.drawWorkload(), crashLoops) },
+	"a pod that is never Ready": func(n *night) { n.giveOwnFault(n.quirkyWorkload, failsReadiness) },
+	"a crash loop":              func(n *night) { n.giveOwnFault(n.quirkyWorkload, crashLoops) },
 	"a pod that owns a pod":     func(n *night) { n.addOwnedWorkload("db-disk", nightPod) },
 	"a scale to zero":           func(n *night) { n.duringMove(func(name string) { n.scaleWorkload(name, 0) }) },
 	"a deletion":                func(n *night) { n.duringMove(n.deleteWorkload) },
@@ -223,12 +271,10 @@ var nightQuirks = map[string]func(*night){
 	},
 }
 
-func (n *night) drawWorkload() string { return oneOf(n.history, nightPod, nightDeployment) }
-
 func (n *night) duringMove(change func(workload string)) {
-	name := n.drawWorkload()
+	name := n.quirkyWorkload
 	n.changed = name
-	n.later(quirkLead+n.seconds(5, 70)+time.Second/2, func() { n.do(func() { change(name) }) })
+	n.later(quirkLead+n.changeAfter+time.Second/2, func() { n.do(func() { change(name) }) })
 }
 
 func (n *night) describe() string {
@@ -323,14 +369,11 @@ func (n *night) wasCuredByReboot(g gap) bool {
 
 // leaveUnattended watches the pods for long enough to know which of them need a person, and then judges the pager.
 func (n *night) leaveUnattended() {
-	// To save time, most histories end once all pods run and status lists none of them.
-	mayEndEarly := !n.oneIn(4)
 	n.watch(watchedFor, func() bool {
-		return mayEndEarly && n.second%seconds(rescuedWithin) == 0 && len(n.down()) == 0 && len(n.outages()) == 0
+		return n.mayEndEarly && n.second%seconds(rescuedWithin) == 0 && len(n.down()) == 0 && len(n.outages()) == 0
 	})
 	n.watch(neverEndsAfter-watchedFor, func() bool { return len(n.down()) == 0 })
 	gaps := n.record.gaps()
-	slices.SortFunc(gaps, func(a, b gap) int { return strings.Compare(a.pod, b.pod) })
 	for _, g := range gaps {
 		after, total := longOutagePagesWithin, "outagesThatEndedUnattended"
 		if g.to == n.second {

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"maps"
 	"regexp"
 	"slices"
 	"testing"
@@ -57,7 +58,12 @@ func (w *world) pages() bool {
 	})
 	before := p.current
 	p.firing, p.current, p.breakerOpen, p.awaitsHold = nil, nil, false, false
-	for job, r := range targets {
+	for _, job := range []*prometheusJob{&p.cluster, &p.sidecar} {
+		r, installed := targets[job]
+		if !installed {
+			continue
+		}
+
 		var page string
 		var runs bool
 		if w.do(func() { runs = r != nil && !r.dead }); runs {
@@ -122,7 +128,8 @@ type gap struct {
 }
 
 func (u uptime) gaps() (gaps []gap) {
-	for pod, runs := range u.runs {
+	for _, pod := range slices.Sorted(maps.Keys(u.runs)) {
+		runs := u.runs[pod]
 		for s := 0; s < len(runs); s++ {
 			g := gap{pod: pod, from: s, to: s}
 			for ; s < len(runs) && !runs[s]; s++ {

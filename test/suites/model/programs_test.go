@@ -53,7 +53,9 @@ func setCrashed(pod *v1.Pod) {
 // runContainers reports the state of a pod that has started.
 func (w *world) runContainers(m *machine, pod *v1.Pod) {
 	w.restoreReady(pod)
-	w.reportVolumeHealth(m, pod)
+	if !w.nodeMonitor {
+		w.reportVolumeHealth(m, pod)
+	}
 	if w.ownFaults[workloadOf(pod)] == crashLoops && len(pod.Status.ContainerStatuses) > 0 && w.isDue(time.Minute) {
 		w.editPod(pod.Name, setCrashed)
 	}

@@ -3,7 +3,6 @@ package model
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -48,7 +47,7 @@ func TestMoreProtectionLosesNoRescue(t *testing.T) {
 	totals := map[string]int{}
 	for seed := *firstSeed; seed < *firstSeed+*histories; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			h := &history{random: rand.New(rand.NewPCG(seed, 2))}
+			h := newHistory(seed, 2)
 			l, detach := h.drawLoss(), h.oneIn(2)
 			base := protection{detach: detach, power: !detach, racks: h.oneIn(2)}
 			more := base
@@ -61,12 +60,12 @@ func TestMoreProtectionLosesNoRescue(t *testing.T) {
 			if lost := after.Difference(before); lost.Len() > 0 {
 				t.Errorf("%v run again with %+v, and not with %+v, in %+v", sets.List(lost), base, more, l)
 			}
-			totals["pods hit"] += len(l.nodes)
-			totals["left down"] += before.Len()
-			totals["left down with more protection"] += after.Len()
+			totals["podsHit"] += len(l.nodes)
+			totals["podsLeftDown"] += before.Len()
+			totals["podsLeftDownWithMoreProtection"] += after.Len()
 		})
 	}
-	t.Log(totals)
+	logTotals(t, totals)
 }
 
 func TestLostRackIsRescuedWithItsDNSAndAttacher(t *testing.T) {

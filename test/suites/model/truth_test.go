@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -141,7 +142,11 @@ func (u *untidy) strikeProtectedPod() {
 	if len(promises) == 0 {
 		return
 	}
-	p := oneOf(u.history, promises...)
+
+	// The seed ranks all pods and failures, whichever of them status has listed and in whichever order.
+	rank := func(p promise) uint64 { return hashOf(u.seed, p.pod.Name, p.failure) }
+	p := slices.MinFunc(promises, func(a, b promise) int { return cmp.Compare(rank(a), rank(b)) })
+
 	u.totals["protectedAndStruck"+p.failure]++
 	var old *v1.Pod
 	u.do(func() {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -26,10 +25,13 @@ func TestUntidyHistories(t *testing.T) {
 	totals := map[string]int{}
 	for seed := *firstSeed; seed < *firstSeed+*histories; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			u := &untidy{history: &history{random: rand.New(rand.NewPCG(seed, 1))}, totals: totals, slow: sets.New[string](), downs: map[string]downtime{}}
-			play(t, u.drawSetup(), func(w *world) {
+			u := &untidy{history: newHistory(seed, 1), totals: totals, slow: sets.New[string](), downs: map[string]downtime{}}
+			s := u.drawSetup()
+			plan := u.drawUntidyPlan(s.nodes)
+
+			play(t, s, func(w *world) {
 				u.world = w
-				u.play()
+				u.play(plan)
 				totals["histories"]++
 				w.do(func() { totals["offs"] += w.count("off") })
 			})
@@ -50,6 +52,8 @@ func logTotals(t *testing.T, totals map[string]int) {
 type untidy struct {
 	*history
 	totals map[string]int
+	// round is the one that is being played.
+	round untidyRound
 	// obedient: a user follows the remedies. givesUp: Kubernetes drops its evictions.
 	obedient, givesUp bool
 	// pinnedTo is the nodeName of a Deployment, and pinned counts its pods so far.
@@ -69,13 +73,10 @@ var stoppedTaint = v1.Taint{Key: "node.cloudprovider.kubernetes.io/shutdown", Ef
 
 func (u *untidy) drawSetup() setup {
 	h := u.history
-	s := setup{platform: oneOf(h, "test", "test", taintingCloud), sidecar: h.oneIn(3), lag: map[string]time.Duration{}}
+	s := setup{platform: oneOf(h, "test", "test", taintingCloud), sidecar: h.oneIn(3), lag: h.drawLags()}
 	s.file = strings.ReplaceAll(oneDevice, "test:", s.platform+":")
 	if s.sidecar {
 		s.storageFence = oneOf(h, failover.FenceNone, failover.FenceUnpublish, failover.FenceNetwork)
-	}
-	for _, resource := range []string{"nodes", "pods", "leases", "volumeattachments"} {
-		s.lag[resource] = h.seconds(0, 3) * time.Duration(h.random.IntN(2))
 	}
 	s.detachFence = !s.sidecar && h.oneIn(2)
 	s.writesHang = s.detachFence
@@ -85,6 +86,7 @@ func (u *untidy) drawSetup() setup {
 	}
 	c := h.drawCluster(3)
 	s.nodes, s.quickKubelets, s.defaultLimit = c.nodes, c.quickKubelets, !h.oneIn(3)
+	s.nodeMonitor = c.nodeMonitor
 	s.prepare = func(w *world) {
 		c.addWorkloads(w)
 		w.logf("the setup is %+v", w.setup)
@@ -97,12 +99,49 @@ func (u *untidy) drawSetup() setup {
 	return s
 }
 
-// drawVictim spares the last machine, which takes the successors.
-func (u *untidy) drawVictim() *machine {
-	return oneOf(u.history, u.machines[:min(4, u.setup.nodes-1)]...)
+// untidyPlan is what happens in an untidy history.
+type untidyPlan struct {
+	testsPower, obedient bool
+	rounds               []untidyRound
 }
 
-// startIdleMonitor makes a node count as monitored. The failures of its volumes are reported by its kubelet.
+// untidyRound is a complication and a blow, both on one machine.
+type untidyRound struct {
+	complication, blow string
+	// victim and other are indexes of machines.
+	victim, other int
+	lasts         time.Duration
+
+	// Each of these is a detail of one complication.
+	failingDevice  deviceFunc
+	answerToStart  error
+	deniedResource string
+	electionTakes  time.Duration
+}
+
+func (h *history) drawUntidyPlan(nodes int) untidyPlan {
+	plan := untidyPlan{testsPower: !h.oneIn(8), obedient: h.oneIn(2)}
+
+	// The last machine is spared, because it takes the successors.
+	victims := min(4, nodes-1)
+	for range 2 + h.random.IntN(5) {
+		round := untidyRound{
+			victim:         h.random.IntN(victims),
+			other:          h.random.IntN(victims),
+			lasts:          h.seconds(1, 120),
+			failingDevice:  oneOf(h, hangs, refuses),
+			answerToStart:  oneOf(h, nil, errNoAnswer),
+			deniedResource: oneOf(h, "nodes", "pods"),
+			electionTakes:  h.seconds(1, 20),
+		}
+		round.complication, _ = pick(h, complications)
+		round.blow, _ = pick(h, blows)
+		plan.rounds = append(plan.rounds, round)
+	}
+	return plan
+}
+
+// startIdleMonitor makes a node count as monitored. Without setup.nodeMonitor, its kubelet reports the failures of its volumes.
 func (w *world) startIdleMonitor(m *machine) {
 	report := volume.NodeReport{Time: metav1.NowMicro()}
 	fakeapi.Edit(w.api, "", m.name, func(node *storagev1.CSINode) {
@@ -112,18 +151,20 @@ func (w *world) startIdleMonitor(m *machine) {
 	})
 }
 
-func (u *untidy) play() {
-	if !u.oneIn(8) && !u.noPower {
+func (u *untidy) play(plan untidyPlan) {
+	if plan.testsPower && !u.noPower {
 		u.testPower(u.lastMachine().name, true)
 	}
-	u.obedient = u.oneIn(2)
+	u.obedient = plan.obedient
 	u.pass(askEvery)
-	for range 2 + u.random.IntN(5) {
-		m := u.drawVictim()
-		u.draw(complications, m)
-		u.draw(blows, m)
-		u.pass(u.seconds(1, 120))
+
+	for _, round := range plan.rounds {
+		u.round = round
+		u.inflict(complications, round.complication)
+		u.inflict(blows, round.blow)
+		u.pass(round.lasts)
 	}
+
 	u.obedient = false
 	u.do(u.endHiddenFaults)
 	u.pass(90 * time.Second)
@@ -132,19 +173,19 @@ func (u *untidy) play() {
 	u.wantWaitsToEnd()
 }
 
-func (u *untidy) draw(from map[string]func(*untidy, *machine), m *machine) {
+func (u *untidy) inflict(faults map[string]func(*untidy, *machine), name string) {
 	u.do(func() {
-		name, fault := pick(u.history, from)
+		m := u.machines[u.round.victim]
 		u.logf("FAULT %s: %s", m.name, name)
-		fault(u, m)
+		faults[name](u, m)
 	})
 }
 
 // complications take no pod down by themselves.
 var complications = map[string]func(*untidy, *machine){
-	"its device fails": func(u *untidy, m *machine) { u.devices[m.name] = oneOf(u.history, hangs, refuses) },
+	"its device fails": func(u *untidy, m *machine) { u.devices[m.name] = u.round.failingDevice },
 	"its start fails": func(u *untidy, m *machine) {
-		answer := oneOf(u.history, nil, errNoAnswer)
+		answer := u.round.answerToStart
 		u.devices[m.name] = func(ctx context.Context, a action) error {
 			if a == actionOn {
 				return answer
@@ -155,8 +196,8 @@ var complications = map[string]func(*untidy, *machine){
 	"it registers slowly":          func(u *untidy, m *machine) { u.slow.Insert(m.name) },
 	"a Deployment names it":        func(u *untidy, m *machine) { u.pinnedTo = m.name },
 	"Kubernetes gives up evicting": func(u *untidy, _ *machine) { u.givesUp = true },
-	"a webhook denies":             func(u *untidy, _ *machine) { u.webhook = deniesAll(oneOf(u.history, "nodes", "pods")) },
-	"the leader dies":              func(u *untidy, _ *machine) { u.kill(u.seconds(1, 20)) },
+	"a webhook denies":             func(u *untidy, _ *machine) { u.webhook = deniesAll(u.round.deniedResource) },
+	"the leader dies":              func(u *untidy, _ *machine) { u.kill(u.round.electionTakes) },
 	"the hidden faults end":        func(u *untidy, _ *machine) { u.endHiddenFaults() },
 	"the attacher is down":         func(u *untidy, _ *machine) { u.attacher.down = true },
 	"unpublishing fails":           func(u *untidy, _ *machine) { u.attacher.fails = true },
@@ -176,7 +217,7 @@ var complications = map[string]func(*untidy, *machine){
 // blows take pods down, or end that.
 var blows = map[string]func(*untidy, *machine){
 	"it hangs":               (*untidy).hang,
-	"it hangs with another":  func(u *untidy, m *machine) { u.hang(m); u.hang(u.drawVictim()) },
+	"it hangs with another":  func(u *untidy, m *machine) { u.hang(m); u.hang(u.machines[u.round.other]) },
 	"it hangs with a leader": func(u *untidy, m *machine) { u.hang(m); u.kill(15 * time.Second) },
 	"its kubelet exits":      func(_ *untidy, m *machine) { stopKubelet(m) },
 	"its connection dies":    func(_ *untidy, m *machine) { loseAPIServer(m) },

@@ -2,7 +2,6 @@ package model
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -26,23 +25,28 @@ func TestVariants(t *testing.T) {
 	totals := map[string]int{}
 	for seed := *firstSeed; seed < *firstSeed+*histories; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			h := &history{random: rand.New(rand.NewPCG(seed, 1))}
-			base := playAlone(t, h.drawScript())
-			totals["histories"]++
-			totals["offs"] += len(base.offs)
-			totals["moved pods"] += len(base.moves)
-			totals["pods left down"] += len(base.down)
-
+			h := newHistory(seed, 1)
+			s := h.drawScript()
 			sidecar, _ := pick(h, sidecars)
-			if beside := base.checkSidecar(sidecar); h.oneIn(4) {
+			keepsSidecar := h.oneIn(4)
+			statusInterval := h.seconds(10, 30)
+			report, _ := pick(h, secondReports)
+			reportOffset := h.seconds(2, 8)
+
+			base := playAlone(t, s)
+			totals["variedHistories"]++
+			totals["variedOffs"] += len(base.offs)
+			totals["variedPodsMoved"] += len(base.moves)
+			totals["variedPodsLeftDown"] += len(base.down)
+
+			if beside := base.checkSidecar(sidecar); keepsSidecar {
 				base = beside // so that the other properties cover the storage fences too
 			}
-			base.checkStatus(h.seconds(10, 30))
-			report, _ := pick(h, secondReports)
-			base.checkSecondReport(report, h.seconds(2, 8))
+			base.checkStatus(statusInterval)
+			base.checkSecondReport(report, reportOffset)
 		})
 	}
-	t.Log(totals)
+	logTotals(t, totals)
 }
 
 // The next three give each property a script that is known to test it.

@@ -76,6 +76,8 @@ type setup struct {
 	defaultLimit bool
 	// quickKubelets have nodeLeaseDurationSeconds: 16 and nodeStatusUpdateFrequency: 2s.
 	quickKubelets bool
+	// nodeMonitor runs a node monitor on each machine. The kubelets then report no health of volumes, as with most drivers.
+	nodeMonitor bool
 	// fullLifecycle adds what is in lifecycle_test.go to Kubernetes.
 	fullLifecycle bool
 	// sidecar runs an ha-sidecar beside blockDriver, and storageFence is its --fence.
@@ -112,6 +114,7 @@ type world struct {
 	// mu guards all below, and is held while the API server serves a request.
 	mu       sync.Mutex
 	machines []*machine
+	monitors map[*machine][]*monitor
 	storage  *storage
 	attacher attacher
 	election *election
@@ -200,9 +203,10 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 	// With these two, the program leaves the garbage collector as TestMain has set it.
 	t.Setenv("GOGC", "800")
 	t.Setenv("GOMEMLIMIT", "off")
+	seedJitter(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{
-			setup: s, t: t, api: fakeapi.NewWithLog(), path: path, devices: map[string]deviceFunc{},
+			setup: s, t: t, api: fakeapi.NewWithLog(), path: path, devices: map[string]deviceFunc{}, monitors: map[*machine][]*monitor{},
 			nodes: map[string]*v1.Node{}, pods: map[string]*v1.Pod{}, attachments: map[string]*storagev1.VolumeAttachment{},
 			attaching: sets.New[types.UID](), evicting: sets.New[types.UID](), forced: sets.New[types.UID](), servedAt: map[member]time.Time{},
 			unwantedSince: map[types.UID]time.Time{}, unwanted: map[string]bool{}, ownFaults: map[string]ownFault{},
@@ -291,6 +295,7 @@ func (w *world) step() {
 		w.checkFencedMounts(m)
 		w.runShutdown(m)
 		w.runKubelet(m)
+		w.runMonitors(m)
 		w.runUser(m)
 		w.noteWhatWorks(m)
 	}
