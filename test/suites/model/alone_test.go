@@ -1,7 +1,6 @@
 package model
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -12,19 +11,18 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // This file has W14. It plays each history with ha-sidecar and with Kubernetes alone, and compares when the pods ran.
 
 const (
-	// oneMove allows for a detach fence's turn, a power-off and the successor's start.
-	oneMove = 75 * time.Second
 	// comparedFor outlasts the last fault that ends, and Kubernetes' own evictions and forced detaches.
 	comparedFor = 14 * time.Minute
 	// optedOutPod has no volume, and keeps its data in the pod.
 	optedOutPod = "scratch"
+	// usersFinalizer belongs to a controller that does not remove it.
+	usersFinalizer = "example.com/keep"
 )
 
 // incident is a fault of one node, with its time in a history.
@@ -35,6 +33,11 @@ type incident struct {
 
 func (i incident) String() string {
 	return fmt.Sprintf("%s of %s at %d for %d", i.fault, i.node, seconds(i.at), seconds(i.lasts))
+}
+
+func (i incident) lastsAt(now time.Duration) bool {
+	ended := i.lasts != never && now >= i.at+i.lasts
+	return now >= i.at && !ended
 }
 
 type fault struct{ begin, end func(*world, *machine) }
@@ -70,7 +73,7 @@ var sideFaults = map[string]fault{
 		func(w *world, _ *machine) { w.attacher.fails, w.attacher.publishFails = false, false },
 	},
 	"a finalizer stays": {
-		func(w *world, m *machine) { w.setFinalizers(firstPodOf(m.name), "example.com/keep") },
+		func(w *world, m *machine) { w.setFinalizers(firstPodOf(m.name), usersFinalizer) },
 		func(w *world, m *machine) { w.setFinalizers(firstPodOf(m.name)) },
 	},
 	"the next node starts no pod": {
@@ -78,16 +81,19 @@ var sideFaults = map[string]fault{
 		func(w *world, _ *machine) { w.lastMachine().mute = false },
 	},
 	"the machine does not start": {
-		func(w *world, m *machine) { w.devices[m.name] = failsOn },
+		func(w *world, m *machine) { w.devices[m.name] = w.failsToStart(m) },
 		func(w *world, m *machine) { delete(w.devices, m.name) },
 	},
 }
 
-func failsOn(_ context.Context, a action) error {
-	if a == actionOn {
-		return errNoAnswer
+// failsToStart is a machine's device that does everything but switch it on.
+func (w *world) failsToStart(m *machine) deviceFunc {
+	return func(ctx context.Context, a action) error {
+		if a == actionOn {
+			return errNoAnswer
+		}
+		return w.wiredTo(m.name)(ctx, a)
 	}
-	return nil
 }
 
 func (m *machine) losePaths() { m.broken.Insert(slices.Collect(maps.Keys(m.runs))...) }
@@ -100,65 +106,6 @@ func (w *world) setFinalizers(name string, finalizers ...string) {
 	if w.pods[name] != nil {
 		w.editPod(name, func(pod *v1.Pod) { pod.Finalizers = finalizers })
 	}
-}
-
-// costs are the rows of docs/concepts/limits.md#what-it-can-cost-you. Each reports whether it keeps a pod down now.
-var costs = map[string]func(w *world, pod string) bool{
-	"the storage's API fails once the pod has lost its volume or its machine": func(w *world, name string) bool {
-		backsOff := w.attachments[name] != nil && w.attachments[name].Status.DetachError != nil
-		return (w.attacher.fails || backsOff) && w.needsStorageAPI(name)
-	},
-	"the successor's node is Ready, and starts no pod": func(w *world, name string) bool {
-		pod := w.podOf(name)
-		return pod != nil && pod.Status.Phase == v1.PodPending && pod.Spec.NodeName != "" && w.machine(pod.Spec.NodeName).mute
-	},
-	"only the fenced node fits the pod": func(w *world, name string) bool {
-		return w.pods[name] != nil && w.pods[name].Spec.NodeName == ""
-	},
-	"only the fenced node fits the pod, and its hold lasts": func(w *world, name string) bool {
-		pod := w.pods[name]
-		return pod != nil && len(pod.Spec.NodeSelector) > 0 && pod.Status.Phase == v1.PodPending && w.isHeld(pod.Spec.NodeName)
-	},
-	"a Node that was deleted before its fence registers again": func(w *world, name string) bool {
-		pod := w.podOf(name)
-		return pod != nil && pod.Status.Phase == v1.PodPending && w.isClosed(pod.Spec.NodeName) && !w.isHeld(pod.Spec.NodeName)
-	},
-	"the pod tolerates the hold": func(w *world, name string) bool {
-		pod := w.pods[name]
-		return pod != nil && hold.IsTolerated(pod, volume.ClusterName) && hold.Exists(w.nodes[pod.Spec.NodeName], volume.ClusterName)
-	},
-	"a lower ordinal is down": func(w *world, name string) bool {
-		return w.awaitsCreation(name, w.predecessorsAreReady)
-	},
-	"the operator's node has lost the API server too": func(w *world, name string) bool {
-		operator := w.podOfDeployment(w.operator)
-		if operator == nil {
-			return false
-		}
-		m := w.machine(operator.Spec.NodeName)
-		mayReconnect := m.cut && m.portWhileCut != portHangs && time.Since(m.renewed) < monitorGrace+time.Minute
-		return mayReconnect && w.awaitsCreation(name, w.hasController)
-	},
-	"a finalizer keeps the old pod": func(w *world, name string) bool {
-		pod := w.pods[name]
-		return pod != nil && pod.DeletionTimestamp != nil && len(pod.Finalizers) > 0
-	},
-}
-
-// awaitsCreation reports whether a workload has no pod, and a condition for its creation does not hold.
-func (w *world) awaitsCreation(name string, holds func(template *v1.Pod) bool) bool {
-	return w.podOf(name) == nil && slices.ContainsFunc(w.workloads, func(template *v1.Pod) bool { return template.Name == name && !holds(template) })
-}
-
-// needsStorageAPI reports whether a volume is not attached, its pod was evicted without a fence, or its machine has stopped since.
-func (w *world) needsStorageAPI(name string) bool {
-	va := w.attachments[name]
-	if va == nil || !va.Status.Attached {
-		return needsAttachment(name)
-	}
-	m := w.machine(va.Spec.NodeName)
-	evicted := va.DeletionTimestamp != nil && !volume.Fenced(va)
-	return evicted || !m.on || m.boots > 0
 }
 
 // pairedHistory is drawn before it is played, so that both runs meet the same faults.
@@ -196,28 +143,9 @@ func (h *history) drawPairedHistory() pairedHistory {
 	return p
 }
 
-// uptime has a value for each second of a history.
-type uptime struct {
-	// runs and excused are by pod. A pod is excused while one of the costs applies.
-	runs, excused map[string][]bool
-	uids          map[string][]types.UID
-	// keptItsPod is true if optedOutPod was never deleted.
-	keptItsPod bool
-	// pagedAt has the seconds of the scrapes at which the pager fired, and breakerOpenAt those with an open breaker.
-	pagedAt, breakerOpenAt, awaitsHoldAt []int
-	trace                                string
-}
-
-func (u uptime) secondsDown() (n int) {
-	for _, runs := range u.runs {
-		n += len(slices.DeleteFunc(slices.Clone(runs), func(ran bool) bool { return ran }))
-	}
-	return n
-}
-
 func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 	t.Helper()
-	u := uptime{runs: map[string][]bool{}, excused: map[string][]bool{}, uids: map[string][]types.UID{}}
+	u := newUptime()
 	s := setup{detachFence: p.detach, noPower: !p.power, fixedPlacement: true}
 	if p.racks {
 		s.commonFlags = quickest
@@ -245,8 +173,14 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 		if p.optOutOn != "" {
 			w.do(func() { optedOut = w.addOptedOutPod(p.optOutOn) })
 		}
+
+		c := newCauses(w)
+		c.staysOff = p.staysOff && p.power
 		for now := time.Duration(0); now < comparedFor; now += time.Second {
-			w.do(func() { p.strike(w, now); u.observe(w) })
+			w.do(func() {
+				p.strike(c, now)
+				u.observe(c)
+			})
 			if !alone && u.isScrapeDue(seconds(now)) {
 				u.scrape(w, seconds(now))
 			}
@@ -271,43 +205,31 @@ func (w *world) addOptedOutPod(node string) types.UID {
 	return w.pods[optedOutPod].UID
 }
 
-func (p pairedHistory) strike(w *world, now time.Duration) {
+// strike begins and ends the faults of a second, and notes which of them last.
+func (p pairedHistory) strike(c *causes, now time.Duration) {
+	clear(c.faulty)
 	for _, i := range p.incidents {
-		f, known := nodeFaults[i.fault]
-		if !known {
+		f, ofNode := nodeFaults[i.fault]
+		if !ofNode {
 			f = sideFaults[i.fault]
 		}
+
 		switch now {
 		case i.at:
-			w.logf("FAULT %s: %s, at second %d", i.node, i.fault, now/time.Second)
-			f.begin(w, w.machine(i.node))
+			c.logf("FAULT %s: %s, at second %d", i.node, i.fault, now/time.Second)
+			f.begin(c.world, c.machine(i.node))
 		case i.at + i.lasts:
-			w.logf("the fault of %s ends: %s", i.node, i.fault)
-			f.end(w, w.machine(i.node))
+			c.logf("the fault of %s ends: %s", i.node, i.fault)
+			f.end(c.world, c.machine(i.node))
+		}
+
+		if ofNode && i.lastsAt(now) {
+			c.faulty.Insert(i.node)
+		}
+		if c.nodes[i.node] == nil {
+			c.deleted.Insert(i.node)
 		}
 	}
-}
-
-func (u *uptime) observe(w *world) {
-	for _, pod := range w.allWorkloads() {
-		applies := func(cost func(*world, string) bool) bool { return cost(w, pod.Name) }
-		u.runs[pod.Name] = append(u.runs[pod.Name], w.runsWell(pod.Name))
-		u.uids[pod.Name] = append(u.uids[pod.Name], cmp.Or(w.podOf(pod.Name), &v1.Pod{}).UID)
-		u.excused[pod.Name] = append(u.excused[pod.Name], slices.ContainsFunc(slices.Collect(maps.Values(costs)), applies))
-	}
-}
-
-// findLoss returns a second at which a pod ran with Kubernetes alone, and after which it needed more than one move
-// with ha-sidecar.
-func (u uptime) findLoss(alone uptime, pod string) (second int, found bool) {
-	for s, end := 0, seconds(oneMove); end < len(alone.runs[pod]); s, end = s+1, end+1 {
-		ranAlone := !slices.Contains(alone.runs[pod][s:end], false)
-		caughtUp := slices.Contains(u.runs[pod][s:end], true) || slices.Contains(u.excused[pod][s:end], true)
-		if ranAlone && !caughtUp {
-			return s, true
-		}
-	}
-	return 0, false
 }
 
 // compare returns both runs.
@@ -315,8 +237,8 @@ func (p pairedHistory) compare(t *testing.T) (with, alone uptime) {
 	t.Helper()
 	with, alone = p.play(t, false), p.play(t, true)
 	for _, pod := range slices.Sorted(maps.Keys(with.runs)) {
-		if second, found := with.findLoss(alone, pod); found {
-			t.Errorf("from second %d, pod %s runs with Kubernetes alone, and not with ha-sidecar", second, pod)
+		if losses, _ := with.judge(alone, pod); len(losses) > 0 {
+			t.Errorf("from second %d to %d, pod %s works with Kubernetes alone, and not with ha-sidecar", losses[0], slices.Max(losses)+seconds(oneMove), pod)
 		}
 	}
 	if alone.keptItsPod && !with.keptItsPod {
@@ -329,17 +251,15 @@ func (p pairedHistory) compare(t *testing.T) (with, alone uptime) {
 }
 
 func TestNeverWorseThanKubernetesAlone(t *testing.T) {
-	var downWith, downAlone int
+	totals := newExemptionTotals()
 	for seed := *firstSeed; seed < *firstSeed+*histories; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHistory(seed, 3)
 			with, alone := h.drawPairedHistory().compare(t)
-			downWith, downAlone = downWith+with.secondsDown(), downAlone+alone.secondsDown()
+			addComparison(totals, with, alone)
 		})
 	}
-	t.Logf("total pairedHistories %d", *histories)
-	t.Logf("total secondsDown %d", downWith)
-	t.Logf("total secondsDownAlone %d", downAlone)
+	logTotals(t, totals)
 }
 
 func TestPodThatWorksStaysWhileItsDetachFails(t *testing.T) {

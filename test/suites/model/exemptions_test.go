@@ -1,0 +1,232 @@
+package model
+
+import (
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// This file has the exemptions of W14, which are the rows of docs/concepts/limits.md#what-it-can-cost-you.
+//
+// An exemption is only for a pod whose own node has failed. It needs a cause that comes from the history or from the
+// user's settings, and it ends with that cause. A state that ha-sidecar has made, such as a hold, is never enough.
+
+// exemption names a reason for which a pod may be down for longer than with Kubernetes alone.
+type exemption string
+
+const lowerOrdinalIsDown exemption = "lowerOrdinalIsDown"
+
+// directExemptions are all but lowerOrdinalIsDown, which depends on the exemptions of other pods.
+var directExemptions = []struct {
+	name    exemption
+	applies func(c *causes, workload string) bool
+}{
+	{"storageAPIFails", (*causes).awaitsStorageAPI},
+	{"finalizerKeepsThePod", (*causes).awaitsFinalizer},
+	{"onlyTheFailedNodeFits", (*causes).fitsOnlyFailedNode},
+	{"onlyAnUnmonitoredFencedNodeFits", (*causes).fitsOnlyUnmonitoredNode},
+	{"deletedNodeHasReturned", (*causes).isOnRecreatedNode},
+	{"operatorsNodeFails", (*causes).awaitsOperator},
+	{"newNodeStartsNoPod", (*causes).isOnNodeThatStartsNoPod},
+	{"podToleratesTheHold", (*causes).hasReturnedToFencedNode},
+}
+
+// causes knows what a history has done to its world so far.
+type causes struct {
+	*world
+	// faulty has the nodes for which one of nodeFaults lasts, and deleted those whose Node the history has deleted.
+	faulty, deleted sets.Set[string]
+	// staysOff is powerOn: false.
+	staysOff bool
+	// struckAt has when each workload was last on a node that failed, until the workload has recovered.
+	struckAt map[string]time.Time
+}
+
+func newCauses(w *world) *causes {
+	return &causes{world: w, faulty: sets.New[string](), deleted: sets.New[string](), struckAt: map[string]time.Time{}}
+}
+
+// fails reports whether a node has a fault of the history that no reboot has cured, or is off and cannot be started.
+func (c *causes) fails(node string) bool {
+	if node == "" {
+		return false
+	}
+
+	m := c.machine(node)
+	cannotStart := c.staysOff || c.devices[node] != nil
+	if !m.on && cannotStart {
+		return true
+	}
+
+	ails := !m.responds() || m.flaps || m.shutdown != nil || len(m.broken) > 0
+	return ails && c.faulty.Has(node)
+}
+
+// isOnFailingNode also counts the node to which the workload's volume is still attached.
+func (c *causes) isOnFailingNode(workload string) bool {
+	if pod := c.podOf(workload); pod != nil && c.fails(pod.Spec.NodeName) {
+		return true
+	}
+
+	attachment := c.attachments[workload]
+	return attachment != nil && c.fails(attachment.Spec.NodeName)
+}
+
+// noteStrikes updates struckAt. It must run each second.
+func (c *causes) noteStrikes() {
+	for _, template := range c.allWorkloads() {
+		name := template.Name
+		if c.isOnFailingNode(name) {
+			c.struckAt[name] = time.Now()
+			continue
+		}
+
+		// A fence that has begun may still land after the node is back.
+		attachment := c.attachments[name]
+		isBeingDetached := attachment != nil && attachment.DeletionTimestamp != nil
+		if c.wasStruck(name) && c.runsWell(name) && !isBeingDetached && time.Since(c.struckAt[name]) > fenceEndsWithin {
+			delete(c.struckAt, name)
+		}
+	}
+}
+
+func (c *causes) wasStruck(workload string) bool { return !c.struckAt[workload].IsZero() }
+
+// exemptionOf returns the first exemption that applies to a workload now, or "".
+func (c *causes) exemptionOf(workload string) exemption {
+	if c.wasStruck(workload) && c.awaitsLowerOrdinal(workload) {
+		return lowerOrdinalIsDown
+	}
+	return c.directExemptionOf(workload)
+}
+
+func (c *causes) directExemptionOf(workload string) exemption {
+	if !c.wasStruck(workload) {
+		return ""
+	}
+
+	for _, e := range directExemptions {
+		if e.applies(c, workload) {
+			return e.name
+		}
+	}
+	return ""
+}
+
+// awaitsLowerOrdinal reports whether a StatefulSet creates no pod, because the history keeps an earlier pod down.
+// An earlier pod that only waits for its deleted peers does not count.
+func (c *causes) awaitsLowerOrdinal(workload string) bool {
+	template := c.templateOf(workload)
+	if c.podOf(workload) != nil || c.predecessorsAreReady(template) {
+		return false
+	}
+
+	for _, earlier := range c.workloads[:slices.Index(c.workloads, template)] {
+		if earlier.OwnerReferences[0].UID != template.OwnerReferences[0].UID {
+			continue
+		}
+		if c.isOnFailingNode(earlier.Name) || c.directExemptionOf(earlier.Name) != "" {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitsStorageAPI lasts until the vendor's attacher repeats its last failed call.
+func (c *causes) awaitsStorageAPI(workload string) bool {
+	if !c.detachFence || !needsAttachment(workload) {
+		return false
+	}
+
+	attachment := c.attachments[workload]
+	backsOff := attachment != nil && time.Now().Before(c.attacher.backoffs[attachment.UID].until)
+	if !c.attacher.fails && !backsOff {
+		return false
+	}
+	if attachment == nil || !attachment.Status.Attached {
+		return true
+	}
+
+	// While a fence fails, its pod must go on running, unless its machine has stopped.
+	m := c.machine(attachment.Spec.NodeName)
+	evicted := attachment.DeletionTimestamp != nil && !volume.Fenced(attachment)
+	return evicted || !m.on || m.boots > 0
+}
+
+func (c *causes) awaitsFinalizer(workload string) bool {
+	pod := c.pods[workload]
+	return pod != nil && pod.DeletionTimestamp != nil && slices.Contains(pod.Finalizers, usersFinalizer)
+}
+
+// awaitedNode returns the only node that fits a Pending pod, or "".
+func (c *causes) awaitedNode(workload string) string {
+	pod := c.podOf(workload)
+	if pod == nil || pod.Status.Phase != v1.PodPending || len(pod.Spec.NodeSelector) == 0 {
+		return ""
+	}
+
+	first := c.templateOf(workload).Spec.NodeName
+	if pod.Spec.NodeName != "" && pod.Spec.NodeName != first {
+		return ""
+	}
+	return first
+}
+
+func (c *causes) fitsOnlyFailedNode(workload string) bool { return c.fails(c.awaitedNode(workload)) }
+
+func (c *causes) fitsOnlyUnmonitoredNode(workload string) bool {
+	return c.needsRebootAfterFence(c.awaitedNode(workload))
+}
+
+// needsRebootAfterFence reports whether nothing can show that a node's old mounts are gone: the storage has cut the
+// node off during this boot, and the user runs no node monitor.
+func (c *causes) needsRebootAfterFence(node string) bool {
+	if c.nodeMonitor || c.nodes[node] == nil {
+		return false
+	}
+
+	h := hold.Of(c.nodes[node], volume.ClusterName)
+	return !h.Rebooted && slices.ContainsFunc(h.Record.Volumes, func(v volume.HeldVolume) bool { return v.Fenced })
+}
+
+// pendingOn returns the node on which a workload's pod waits to start, or "".
+func (c *causes) pendingOn(workload string) string {
+	if pod := c.podOf(workload); pod != nil && pod.Status.Phase == v1.PodPending {
+		return pod.Spec.NodeName
+	}
+	return ""
+}
+
+func (c *causes) isOnRecreatedNode(workload string) bool {
+	node := c.pendingOn(workload)
+	return c.deleted.Has(node) && c.isClosed(node) && !c.isHeld(node)
+}
+
+// awaitsOperator lasts for as long as the kubelet of the operator's node is given to reconnect.
+func (c *causes) awaitsOperator(workload string) bool {
+	operator := c.podOfDeployment(c.operator)
+	if operator == nil || c.podOf(workload) != nil || c.hasController(c.templateOf(workload)) {
+		return false
+	}
+
+	m := c.machine(operator.Spec.NodeName)
+	return m.cut && m.portWhileCut != portHangs && time.Since(m.renewed) < monitorGrace+time.Minute
+}
+
+func (c *causes) isOnNodeThatStartsNoPod(workload string) bool {
+	node := c.pendingOn(workload)
+	return node != "" && c.machine(node).mute
+}
+
+func (c *causes) hasReturnedToFencedNode(workload string) bool {
+	node := c.pendingOn(workload)
+	if node == "" || !hold.IsTolerated(c.podOf(workload), volume.ClusterName) {
+		return false
+	}
+	return c.fails(node) || c.needsRebootAfterFence(node)
+}

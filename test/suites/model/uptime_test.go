@@ -1,0 +1,119 @@
+package model
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+)
+
+// This file records when the pods of a history ran, and compares two such records for W14.
+
+// oneMove allows for a detach fence's timeout, a power-off and the successor's start.
+const oneMove = 75 * time.Second
+
+// uptime has a value for each workload and each second of a history.
+type uptime struct {
+	// writes is true while a pod runs with a mount that works. For runs, its node must also reach the API server.
+	writes, runs map[string][]bool
+	exemptions   map[string][]exemption
+	uids         map[string][]types.UID
+	// keptItsPod is true if optedOutPod was never deleted.
+	keptItsPod bool
+	// pagedAt has the seconds of the scrapes at which the pager fired, and breakerOpenAt those with an open breaker.
+	pagedAt, breakerOpenAt, awaitsHoldAt []int
+	trace                                string
+}
+
+func newUptime() uptime {
+	return uptime{writes: map[string][]bool{}, runs: map[string][]bool{}, exemptions: map[string][]exemption{}, uids: map[string][]types.UID{}}
+}
+
+func (u *uptime) observe(c *causes) {
+	c.noteStrikes()
+
+	for _, template := range c.allWorkloads() {
+		name := template.Name
+		writes := slices.ContainsFunc(c.writersOf(name), func(m *machine) bool { return !m.broken.Has(name) })
+
+		u.writes[name] = append(u.writes[name], writes)
+		u.runs[name] = append(u.runs[name], c.runsWell(name))
+		u.exemptions[name] = append(u.exemptions[name], c.exemptionOf(name))
+		u.uids[name] = append(u.uids[name], cmp.Or(c.podOf(name), &v1.Pod{}).UID)
+	}
+}
+
+// secondsDown adds up the time in which the pods did not write. A pod that writes without the API server is not down.
+func (u uptime) secondsDown() int { return countFalse(u.writes) }
+
+func countFalse(byWorkload map[string][]bool) (n int) {
+	for _, values := range byWorkload {
+		for _, value := range values {
+			if !value {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// judge returns the seconds from which a pod worked for the time of one move with Kubernetes alone, and had neither
+// a working second nor an exemption with ha-sidecar. It also returns the exemptions that have excused such a time.
+func (u uptime) judge(alone uptime, pod string) (losses []int, used sets.Set[exemption]) {
+	used = sets.New[exemption]()
+	for from := range len(alone.runs[pod]) - seconds(oneMove) {
+		to := from + seconds(oneMove)
+		isWorse := func(with, without []bool) bool {
+			return !slices.Contains(with[from:to], true) && !slices.Contains(without[from:to], false)
+		}
+		if !isWorse(u.writes[pod], alone.writes[pod]) && !isWorse(u.runs[pod], alone.runs[pod]) {
+			continue
+		}
+
+		// Of several exemptions, the last one has kept the pod down.
+		var last exemption
+		for _, e := range u.exemptions[pod][from:to] {
+			last = cmp.Or(e, last)
+		}
+		if last == "" {
+			losses = append(losses, from)
+		} else {
+			used.Insert(last)
+		}
+	}
+	return losses, used
+}
+
+// addComparison adds the downtimes of a history to the totals, and counts the history for each exemption that it needed.
+func addComparison(totals map[string]int, with, alone uptime) {
+	totals["pairedHistories"]++
+	totals["secondsDown"] += with.secondsDown()
+	totals["secondsDownAlone"] += alone.secondsDown()
+	totals["secondsDownOrCutOff"] += countFalse(with.runs)
+	totals["secondsDownOrCutOffAlone"] += countFalse(alone.runs)
+
+	needed := sets.New[exemption]()
+	for pod := range with.runs {
+		_, used := with.judge(alone, pod)
+		needed = needed.Union(used)
+	}
+
+	for e := range needed {
+		totals[e.total()]++
+	}
+	totals["pairedHistoriesWithAnExemption"] += min(1, len(needed))
+}
+
+func (e exemption) total() string { return "exemption/" + string(e) }
+
+// newExemptionTotals has a zero for each exemption, so that one that is never used is printed too.
+func newExemptionTotals() map[string]int {
+	totals := map[string]int{lowerOrdinalIsDown.total(): 0}
+	for _, e := range directExemptions {
+		totals[e.name.total()] = 0
+	}
+	return totals
+}
