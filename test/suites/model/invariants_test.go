@@ -145,9 +145,19 @@ func (w *world) writersOf(name string) (writers []*machine) {
 	return writers
 }
 
+// mayWrite reports whether a workload runs on a machine, or its mount is at work there, as in an fsck.
+func (m *machine) mayWrite(workload string) bool {
+	return m.runs[workload] != "" || m.mounts[workload].writes()
+}
+
+// writesFor is like mayWrite, for one pod of a StatefulSet.
+func (m *machine) writesFor(pod *v1.Pod) bool {
+	return m.runs[pod.Name] == pod.UID || m.mounts[pod.Name].writes()
+}
+
 // checkForcedDeletion is stricter than checkWriters. A real Kubernetes attaches a volume twice once a detach has failed.
 func (w *world) checkForcedDeletion(pod *v1.Pod) {
-	if m := w.machine(pod.Spec.NodeName); m.runs[pod.Name] == pod.UID && w.storage.admits(m, pod.Name) && !w.lying {
+	if m := w.machine(pod.Spec.NodeName); m.writesFor(pod) && w.storage.admits(m, pod.Name) && !w.lying {
 		w.violated("pod %s is deleted by force while it writes on %s", pod.Name, m.name)
 	}
 	w.checkOwnedPods(pod)
@@ -155,7 +165,14 @@ func (w *world) checkForcedDeletion(pod *v1.Pod) {
 
 func (w *world) checkWriters() {
 	for _, pod := range w.workloads {
-		if writers := w.writersOf(pod.Name); len(writers) > 1 && !w.lying {
+		var writers []*machine
+		for _, m := range w.machines {
+			if m.mayWrite(pod.Name) && w.storage.admits(m, pod.Name) {
+				writers = append(writers, m)
+			}
+		}
+
+		if len(writers) > 1 && !w.lying {
 			w.violated("%s and %s both write volume %s", writers[0].name, writers[1].name, pod.Name)
 		}
 	}

@@ -38,6 +38,7 @@ func (w *world) runKubernetes() {
 	w.deletePods()
 	w.runDaemons()
 	w.runDeployments()
+	w.runJobs()
 	for _, template := range w.allWorkloads() {
 		if needsAttachment(template.Name) {
 			w.syncAttachment(template.Name)
@@ -48,12 +49,13 @@ func (w *world) runKubernetes() {
 			w.syncOwnedPod(template)
 		case pod != nil && pod.Spec.NodeName == "":
 			w.schedule(template, pod)
-		case !w.hasController(template), !w.predecessorsAreReady(template):
+		case !w.hasController(template), !w.predecessorsAreReady(template), w.hasOldEphemeralVolume(template):
 		case pod == nil:
 			w.createSuccessor(template)
 		case wasShutDown(pod) && pod.DeletionTimestamp == nil:
 			w.forceDelete(pod.Name) // The API server gives a pod that has ended no grace period.
 		}
+		w.syncEphemeralVolume(template)
 	}
 }
 

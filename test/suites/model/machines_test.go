@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -63,6 +64,12 @@ type machine struct {
 	// runs has the pods with volumes whose containers run, by workload. broken has the workloads whose mount has failed.
 	runs   map[string]types.UID
 	broken sets.Set[string]
+	// awaitsStorage has those of broken that work again once the storage does.
+	awaitsStorage sets.Set[string]
+	// mounts has the mounts that are under way or have yet to be undone, by workload.
+	mounts map[string]*mount
+	// pluginDown is true while no node plugin is registered with its kubelet. No reboot changes it.
+	pluginDown bool
 	// fenced are the volumes that it has lost to a fence, and still has mounted.
 	fenced sets.Set[string]
 	// hasJoined is set once its Node has been Ready.
@@ -142,6 +149,7 @@ func (w *world) powerOff(m *machine) {
 	m.on, m.started, m.startedByUser, m.ailments = false, false, false, ailments{}
 	m.shutdown = nil
 	clear(m.runs)
+	clear(m.mounts)
 	clear(m.fenced)
 	clear(m.broken)
 	w.syncAPI()
@@ -229,7 +237,14 @@ func (w *world) reconnect(m *machine) {
 }
 
 func (m *machine) volumesInUse() (inUse []v1.UniqueVolumeName) {
-	for name := range sets.KeySet(m.runs).Union(m.fenced) {
+	names := sets.KeySet(m.runs).Union(m.fenced)
+	for name, mt := range m.mounts {
+		if mt.isInUse() {
+			names.Insert(name)
+		}
+	}
+
+	for name := range names {
 		if needsAttachment(name) {
 			inUse = append(inUse, uniqueName(name))
 		}
@@ -248,6 +263,7 @@ func (w *world) reportVolumesInUse(m *machine) {
 }
 
 func (w *world) runPods(m *machine, node *v1.Node) {
+	w.undoMounts(m)
 	for name, uid := range m.runs {
 		if m.cannotKill(name) {
 			continue
@@ -255,20 +271,23 @@ func (w *world) runPods(m *machine, node *v1.Node) {
 		if pod := w.podOf(name); pod == nil || pod.UID != uid || pod.DeletionTimestamp != nil {
 			delete(m.runs, name)
 			delete(m.broken, name)
+			if m.pluginDown { // Only the plugin can unmount the volume.
+				m.mounts[name] = &mount{publishedAt: time.Now()}
+			}
 			if !w.writesHang {
 				delete(m.fenced, name)
 			}
 		}
 	}
-	for name, pod := range w.pods {
+	for _, pod := range w.podsOn(m.name) {
 		switch workload := workloadOf(pod); {
-		case pod.Spec.NodeName != m.name:
 		case pod.DeletionTimestamp != nil && m.cannotKill(workload):
+		case pod.DeletionTimestamp != nil && m.mounts[workload].isPublished():
 		case pod.DeletionTimestamp != nil:
 			if *pod.DeletionGracePeriodSeconds > 0 {
-				w.editPod(name, func(pod *v1.Pod) { setStopped(pod); terminateAtOnce(pod) })
+				w.editPod(pod.Name, func(pod *v1.Pod) { setStopped(pod); terminateAtOnce(pod) })
 			}
-		case wasShutDown(pod):
+		case wasShutDown(pod), runsToCompletion(pod) && kube.Finished(pod):
 		case len(pod.Spec.Volumes) == 0:
 			w.restoreReady(pod)
 		case m.runs[workload] != "":
@@ -282,14 +301,15 @@ func (w *world) runPods(m *machine, node *v1.Node) {
 // startPod starts a pod if its volumes can be mounted.
 func (w *world) startPod(m *machine, node *v1.Node, pod *v1.Pod) {
 	switch workload := workloadOf(pod); {
+	case runsToCompletion(pod) && pod.Status.Phase == v1.PodRunning: // A reboot has ended its container.
+		w.endPod(pod.Name, v1.PodFailed)
 	case w.ownFaults[workload] == lacksSecret:
 		w.failSecretMount(pod)
-	case w.mountError != nil && w.mountError(m, workload) != "" && w.canMount(m, workload):
-		w.failMount(pod, w.mountError(m, workload))
-	case !mustLeave(pod, node) && w.canMount(m, workload):
+	case !mustLeave(pod, node) && w.canMount(m, workload) && w.mountVolume(m, pod):
 		m.runs[workload] = pod.UID
 		w.reportVolumesInUse(m)
 		w.editPod(pod.Name, func(pod *v1.Pod) { w.startContainers(pod); pod.Status.VolumeHealth = nil })
+		w.probePeers(pod.Name)
 	case podCondition(pod, v1.ContainersReady).Status != v1.ConditionFalse:
 		w.editPod(pod.Name, setWaiting)
 	}

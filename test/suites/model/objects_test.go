@@ -53,6 +53,7 @@ func (w *world) addMachine(registered time.Time) *machine {
 		name: fmt.Sprint("n", i), address: fmt.Sprint("192.0.2.", i+1), on: true, bootTime: 15 * time.Second, renewed: time.Now(),
 		cords: max(1, w.cords), deadOutlets: sets.New[string](), runs: map[string]types.UID{}, broken: sets.New[string](),
 		bridge: fmt.Sprint("198.51.100.", i+1), fenced: sets.New[string](), quick: w.quickKubelets,
+		mounts: map[string]*mount{}, awaitsStorage: sets.New[string](),
 	}
 	m.labels, m.providerID = w.roles.labelsOf(m.name), cmp.Or(w.platform, "test")+"://"+m.name
 	w.machines = append(w.machines, m)
@@ -203,7 +204,7 @@ func (w *world) keepWorkloads(names ...string) {
 		if slices.Contains(names, pod.Name) {
 			kept = append(kept, pod)
 		} else {
-			fakeapi.Delete[appsv1.StatefulSet](w.api, namespace, pod.Name)
+			fakeapi.Delete[appsv1.StatefulSet](w.api, pod.Namespace, pod.Name)
 			w.forceDelete(pod.Name)
 		}
 	}

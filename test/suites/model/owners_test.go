@@ -24,10 +24,11 @@ func (w *world) templateOf(workload string) *v1.Pod {
 // scaleWorkload sets the replicas to 0 or 1.
 func (w *world) scaleWorkload(workload string, replicas int32) {
 	w.logf("workload %s is scaled to %d", workload, replicas)
-	if owner := w.templateOf(workload).OwnerReferences[0]; owner.Kind == "StatefulSet" {
-		fakeapi.Edit(w.api, namespace, owner.Name, func(set *appsv1.StatefulSet) { set.Spec.Replicas = &replicas })
+	template := w.templateOf(workload)
+	if owner := template.OwnerReferences[0]; owner.Kind == "StatefulSet" {
+		fakeapi.Edit(w.api, template.Namespace, owner.Name, func(set *appsv1.StatefulSet) { set.Spec.Replicas = &replicas })
 	} else {
-		fakeapi.Edit(w.api, namespace, owner.Name, func(set *appsv1.ReplicaSet) { set.Spec.Replicas = &replicas })
+		fakeapi.Edit(w.api, template.Namespace, owner.Name, func(set *appsv1.ReplicaSet) { set.Spec.Replicas = &replicas })
 	}
 	if w.unwanted[workload] = replicas == 0; replicas == 0 {
 		w.terminatePodOf(workload)
@@ -37,10 +38,11 @@ func (w *world) scaleWorkload(workload string, replicas int32) {
 // deleteWorkload deletes a StatefulSet or a Deployment, and keeps its claim.
 func (w *world) deleteWorkload(workload string) {
 	w.logf("workload %s is deleted", workload)
-	if owner := w.templateOf(workload).OwnerReferences[0]; owner.Kind == "StatefulSet" {
-		fakeapi.Delete[appsv1.StatefulSet](w.api, namespace, owner.Name)
+	template := w.templateOf(workload)
+	if owner := template.OwnerReferences[0]; owner.Kind == "StatefulSet" {
+		fakeapi.Delete[appsv1.StatefulSet](w.api, template.Namespace, owner.Name)
 	} else {
-		fakeapi.Delete[appsv1.ReplicaSet](w.api, namespace, owner.Name)
+		fakeapi.Delete[appsv1.ReplicaSet](w.api, template.Namespace, owner.Name)
 	}
 	w.unwanted[workload] = true
 	w.terminatePodOf(workload)
@@ -61,7 +63,7 @@ func (w *world) rollOut(workload string) {
 	}
 	name := fmt.Sprint(workload, "-revision", w.steps)
 	w.api.Add(&appsv1.ReplicaSet{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID(name)},
+		ObjectMeta: metav1.ObjectMeta{Namespace: template.Namespace, Name: name, UID: types.UID(name)},
 		Spec:       appsv1.ReplicaSetSpec{Replicas: new(int32(0)), Template: v1.PodTemplateSpec{Spec: v1.PodSpec{Volumes: template.Spec.Volumes}}},
 	})
 	w.scaleWorkload(workload, 0)

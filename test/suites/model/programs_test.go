@@ -53,6 +53,7 @@ func setCrashed(pod *v1.Pod) {
 // runContainers reports the state of a pod that has started.
 func (w *world) runContainers(m *machine, pod *v1.Pod) {
 	w.restoreReady(pod)
+	w.probePeers(pod.Name)
 	if !w.nodeMonitor {
 		w.reportVolumeHealth(m, pod)
 	}
@@ -63,11 +64,14 @@ func (w *world) runContainers(m *machine, pod *v1.Pod) {
 
 // failSecretMount is a kubelet that does not find a pod's Secret.
 func (w *world) failSecretMount(pod *v1.Pod) {
-	name := "mount-" + string(pod.UID)
-	isFirst := fakeapi.Get[v1.Event](w.api, namespace, name) == nil
-	if w.failMount(pod, ""); isFirst {
-		fakeapi.Edit(w.api, namespace, name, func(e *v1.Event) {
-			e.Message = `MountVolume.SetUp failed for volume "credentials" : secret "credentials" not found`
-		})
+	const message = `MountVolume.SetUp failed for volume "credentials" : secret "credentials" not found`
+
+	if podCondition(pod, v1.ContainersReady).Status != v1.ConditionFalse {
+		w.editPod(pod.Name, setWaiting)
+	}
+
+	event := fakeapi.Get[v1.Event](w.api, pod.Namespace, w.kubeletEventName(pod, message))
+	if event == nil || time.Since(event.FirstTimestamp.Time) >= mountRetryAfter(event.Count) {
+		w.recordKubeletEvent(pod, "FailedMount", message)
 	}
 }

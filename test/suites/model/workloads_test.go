@@ -48,18 +48,34 @@ func newPodWithClaim(name, node, owner, claim string) *v1.Pod {
 	return pod
 }
 
+// inNamespace puts the workloads that add adds into another namespace. Their names must be unique in the whole world.
+func (w *world) inNamespace(name string, add func()) {
+	if fakeapi.Get[v1.Namespace](w.api, "", name) == nil {
+		w.api.Add(&v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
+	}
+
+	w.workloadNamespace = name
+	add()
+	w.workloadNamespace = namespace
+}
+
 // addClaim adds a claim that is bound to a volume of its name. A ReadWriteMany volume is an NFS share.
 func (w *world) addClaim(name, driver string, mode v1.PersistentVolumeAccessMode) {
-	uid, modes := types.UID("claim-"+name), []v1.PersistentVolumeAccessMode{mode}
+	w.addBoundClaim(metav1.ObjectMeta{Namespace: w.workloadNamespace, Name: name, UID: types.UID("claim-" + name)}, name, driver, mode)
+}
+
+// addBoundClaim adds a claim, and a volume with the given name.
+func (w *world) addBoundClaim(claim metav1.ObjectMeta, name, driver string, mode v1.PersistentVolumeAccessMode) {
+	modes := []v1.PersistentVolumeAccessMode{mode}
 	source := &v1.CSIPersistentVolumeSource{Driver: driver, VolumeHandle: name, VolumeAttributes: map[string]string{volume.ClusterParameter: "one"}}
 	if mode == v1.ReadWriteMany {
 		source.FSType = "nfs"
 	}
 	w.api.Add(&v1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: uid},
+		ObjectMeta: claim,
 		Spec:       v1.PersistentVolumeClaimSpec{VolumeName: name, AccessModes: modes}, Status: v1.PersistentVolumeClaimStatus{Phase: v1.ClaimBound},
 	}, &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: v1.PersistentVolumeSpec{
-		StorageClassName: driver, AccessModes: modes, ClaimRef: &v1.ObjectReference{Namespace: namespace, Name: name, UID: uid},
+		StorageClassName: driver, AccessModes: modes, ClaimRef: &v1.ObjectReference{Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID},
 		PersistentVolumeSource: v1.PersistentVolumeSource{CSI: source},
 	}, Status: v1.PersistentVolumeStatus{Phase: v1.VolumeBound}})
 }
@@ -82,14 +98,17 @@ func (w *world) addReplicas(set string, nodes ...string) {
 func (w *world) addStatefulSet(name, driver string, pods ...*v1.Pod) {
 	uid := types.UID("owner-" + name)
 	w.api.Add(&appsv1.StatefulSet{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: uid},
+		ObjectMeta: metav1.ObjectMeta{Namespace: w.workloadNamespace, Name: name, UID: uid},
 		Spec:       appsv1.StatefulSetSpec{Replicas: new(int32(len(pods))), PodManagementPolicy: appsv1.OrderedReadyPodManagement},
 	})
 	for _, pod := range pods {
+		pod.Namespace = w.workloadNamespace
 		pod.OwnerReferences[0].Name, pod.OwnerReferences[0].UID = name, uid
 		w.workloads = append(w.workloads, pod.DeepCopy())
 		w.api.Add(pod)
-		w.addClaim(pod.Name, driver, v1.ReadWriteOnce)
+		if !hasEphemeralVolume(pod) {
+			w.addClaim(pod.Name, driver, v1.ReadWriteOnce)
+		}
 	}
 }
 
@@ -113,7 +132,7 @@ func (w *world) predecessorsAreReady(template *v1.Pod) bool {
 // addShareUser adds a Deployment of one pod that mounts a ReadWriteMany claim of filesDriver. The first user of a
 // claim creates it. The name must not begin with "db-".
 func (w *world) addShareUser(name, node, claim string) {
-	if fakeapi.Get[v1.PersistentVolumeClaim](w.api, namespace, claim) == nil {
+	if fakeapi.Get[v1.PersistentVolumeClaim](w.api, w.workloadNamespace, claim) == nil {
 		w.addClaim(claim, filesDriver, v1.ReadWriteMany)
 	}
 	w.shareUsers = append(w.shareUsers, w.addReplicaSet(name, node, claim))
@@ -128,11 +147,12 @@ func (w *world) addDiskUser(name, node string) {
 // addReplicaSet adds a ReplicaSet with its pod, and returns the template for that pod's successors.
 func (w *world) addReplicaSet(name, node, claim string) *v1.Pod {
 	template := newPodWithClaim(name, node, "ReplicaSet", claim)
+	template.Namespace = w.workloadNamespace
 	template.GenerateName, template.Spec.Tolerations = name+"-", defaultTolerations()
 	pod := template.DeepCopy()
 	pod.Name += "-first"
 	w.api.Add(&appsv1.ReplicaSet{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: pod.OwnerReferences[0].UID},
+		ObjectMeta: metav1.ObjectMeta{Namespace: w.workloadNamespace, Name: name, UID: pod.OwnerReferences[0].UID},
 		Spec:       appsv1.ReplicaSetSpec{Replicas: new(int32(1)), Template: v1.PodTemplateSpec{Spec: v1.PodSpec{Volumes: pod.Spec.Volumes}}},
 	}, pod)
 	w.readChanges()

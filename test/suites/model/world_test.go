@@ -126,6 +126,10 @@ type world struct {
 	attaching sets.Set[types.UID]
 	// mountError, if set, returns the driver's error for a new mount, or "".
 	mountError func(m *machine, workload string) string
+	// slowMounts has the workloads whose next mount takes time.
+	slowMounts map[string]slowMount
+	// storageOutage, if set, returns what the storage does with a volume on a machine. See setStorage.
+	storageOutage func(m *machine, workload string) storageState
 	// devices replace the working device of a plug.
 	devices map[string]deviceFunc
 	// intercept, if set, wraps each write and agent call of the power fence. It may sleep.
@@ -161,6 +165,9 @@ type world struct {
 	attachments map[string]*storagev1.VolumeAttachment
 	// workloads are the pods that a controller creates again, and whose volume must have only one writer.
 	workloads []*v1.Pod
+	fragileWorkloads
+	// workloadNamespace gets the workloads that are added next. See inNamespace.
+	workloadNamespace string
 	// unwanted is true for the workloads that a user has deleted or scaled to zero.
 	unwanted map[string]bool
 	// ownFaults has the workloads whose pods fail on any node.
@@ -210,6 +217,7 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 			nodes: map[string]*v1.Node{}, pods: map[string]*v1.Pod{}, attachments: map[string]*storagev1.VolumeAttachment{},
 			attaching: sets.New[types.UID](), evicting: sets.New[types.UID](), forced: sets.New[types.UID](), servedAt: map[member]time.Time{},
 			unwantedSince: map[types.UID]time.Time{}, unwanted: map[string]bool{}, ownFaults: map[string]ownFault{},
+			slowMounts: map[string]slowMount{}, workloadNamespace: namespace,
 		}
 		w.storage, w.api.Special = newStorage(w), w.serveSpecially
 		if s.olderSidecar {
@@ -293,6 +301,8 @@ func (w *world) step() {
 	w.runAttacherDeployment()
 	for _, m := range w.machines {
 		w.checkFencedMounts(m)
+		w.applyStorageOutage(m)
+		w.advanceMounts(m)
 		w.runShutdown(m)
 		w.runKubelet(m)
 		w.runMonitors(m)

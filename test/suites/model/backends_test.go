@@ -1,0 +1,125 @@
+package model
+
+import (
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+// This file has outages of the storage and of its node plugins, and StorageClasses.
+
+// storageState is what the storage does with I/O. Its API works in each state, so a fence always succeeds.
+type storageState string
+
+const (
+	storageWorks storageState = "works"
+	// storageStalls holds I/O back. A pod cannot be killed meanwhile, and a new mount hangs.
+	storageStalls storageState = "stalls"
+	// storageFails answers I/O and new mounts with errors. The old mounts work again once it is back.
+	storageFails storageState = "fails"
+)
+
+// setStorage sets the state of all volumes on all nodes. No reboot changes it.
+func (w *world) setStorage(state storageState) {
+	w.logf("the storage %s", state)
+	w.storageOutage = func(*machine, string) storageState { return state }
+}
+
+func (w *world) stateOfStorage(m *machine, workload string) storageState {
+	if w.storageOutage == nil {
+		return storageWorks
+	}
+	return w.storageOutage(m, workload)
+}
+
+// applyStorageOutage breaks the mounts of a machine's running pods while the storage is away, and mends them afterwards.
+func (w *world) applyStorageOutage(m *machine) {
+	for name := range m.awaitsStorage {
+		m.broken.Delete(name)
+		m.ioHangs = false
+	}
+	clear(m.awaitsStorage)
+
+	if w.storageOutage == nil {
+		return
+	}
+
+	for name := range m.runs {
+		state := w.storageOutage(m, name)
+		if state == storageWorks || m.broken.Has(name) {
+			continue
+		}
+
+		m.awaitsStorage.Insert(name)
+		m.broken.Insert(name)
+		if state == storageStalls {
+			m.ioHangs = true
+		}
+	}
+}
+
+// removePlugins unregisters a machine's node plugins, so its kubelet takes them out of the CSINode. Mounts go on working.
+func (w *world) removePlugins(m *machine) {
+	w.logf("%s has no node plugins", m.name)
+	m.pluginDown = true
+	fakeapi.Edit(w.api, "", m.name, func(node *storagev1.CSINode) { node.Spec.Drivers = nil })
+}
+
+// registerPlugins ends the effect of removePlugins, or of machine.pluginDown.
+func (w *world) registerPlugins(m *machine) {
+	w.logf("the node plugins of %s register", m.name)
+	m.pluginDown = false
+	fakeapi.Edit(w.api, "", m.name, func(node *storagev1.CSINode) {
+		node.Spec.Drivers = []storagev1.CSINodeDriver{{Name: blockDriver, NodeID: m.name}, {Name: filesDriver, NodeID: m.name}}
+	})
+}
+
+func driverOf(workload string) string {
+	if needsAttachment(workload) {
+		return blockDriver
+	}
+	return filesDriver
+}
+
+// volumeOf returns the name of a pod's PersistentVolume.
+func volumeOf(pod *v1.Pod) string {
+	if claim := pod.Spec.Volumes[0].PersistentVolumeClaim; claim != nil {
+		return claim.ClaimName
+	}
+	return workloadOf(pod)
+}
+
+// ensureClass adds a StorageClass unless it exists. A class of blockDriver has the world's detach fence.
+func (w *world) ensureClass(name, driver string) {
+	if fakeapi.Get[storagev1.StorageClass](w.api, "", name) != nil {
+		return
+	}
+
+	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: driver}
+	if w.detachFence && driver == blockDriver {
+		class.Annotations = map[string]string{classfence.Annotation: string(classfence.Detach)}
+		fakeapi.Edit(w.api, namespace, classfence.ResultsConfigMap, func(results *v1.ConfigMap) {
+			results.Data[classfence.ResultKey(class, classfence.Detach)] = `{"version":1,"outcome":"Passed"}`
+		})
+	}
+	w.api.Add(class)
+}
+
+// setClass gives the volume of a workload another StorageClass. By default, a class has the name of its driver.
+func (w *world) setClass(workload, class string) {
+	w.ensureClass(class, driverOf(workload))
+	fakeapi.Edit(w.api, "", volumeOf(w.templateOf(workload)), func(pv *v1.PersistentVolume) { pv.Spec.StorageClassName = class })
+}
+
+// annotateClasses sets an annotation on the default StorageClasses, and on all others that exist.
+func (w *world) annotateClasses(key, value string) {
+	w.ensureClass(blockDriver, blockDriver)
+	w.ensureClass(filesDriver, filesDriver)
+
+	for _, class := range fakeapi.List[storagev1.StorageClass](w.api) {
+		fakeapi.Edit(w.api, "", class.Name, func(class *storagev1.StorageClass) { metav1.SetMetaDataAnnotation(&class.ObjectMeta, key, value) })
+	}
+}

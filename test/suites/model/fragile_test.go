@@ -1,0 +1,177 @@
+package model
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+// This file has the workloads for which an eviction is not free: Jobs, pods with a generic ephemeral volume, and
+// StatefulSets whose pods need their peers. A name that begins with "db-" gives a volume of blockDriver.
+
+// fragileWorkloads is the part of the world that this file keeps.
+type fragileWorkloads struct {
+	jobs []*job
+	// peerSets has the names of the pods of each StatefulSet that needs a quorum.
+	peerSets [][]string
+
+	// failedJobs has the Jobs that have lost their pod.
+	failedJobs []string
+	// deletedVolumes has the name of a workload once for each ephemeral volume that it has lost.
+	deletedVolumes []string
+}
+
+// job is a Job with backoffLimit: 0.
+type job struct {
+	name string
+	// left is how long its pod has yet to run.
+	left time.Duration
+}
+
+// addJob adds a Job with a claim, whose pod succeeds once it has run for so long. The Job fails if that pod is deleted.
+func (w *world) addJob(name, node string, runsFor time.Duration) {
+	template := newPodWithClaim(name, node, "Job", name)
+	template.Namespace = w.workloadNamespace
+	template.GenerateName = name + "-"
+	template.OwnerReferences[0].APIVersion = "batch/v1"
+	template.Spec.RestartPolicy = v1.RestartPolicyNever
+	w.workloads = append(w.workloads, template)
+	w.jobs = append(w.jobs, &job{name: name, left: runsFor})
+
+	pod := template.DeepCopy()
+	pod.Name += "-first"
+	w.addClaim(name, driverOf(name), v1.ReadWriteOnce)
+	w.api.Add(pod)
+	w.readChanges()
+}
+
+// runJobs is the Job controller. With the default podReplacementPolicy, a pod that is being deleted counts as failed.
+func (w *world) runJobs() {
+	for _, j := range w.jobs {
+		if w.unwanted[j.name] {
+			continue
+		}
+
+		switch pod := w.podOf(j.name); {
+		case pod == nil:
+			w.logf("Job %s has failed", j.name)
+			w.failedJobs = append(w.failedJobs, j.name)
+			w.unwanted[j.name] = true
+		case !w.runsWell(j.name):
+		case j.left > 0:
+			j.left -= time.Second
+		default:
+			w.logf("Job %s is complete", j.name)
+			w.endPod(pod.Name, v1.PodSucceeded)
+			w.unwanted[j.name] = true
+		}
+	}
+}
+
+func runsToCompletion(pod *v1.Pod) bool { return pod.Spec.RestartPolicy == v1.RestartPolicyNever }
+
+func (w *world) endPod(name string, phase v1.PodPhase) {
+	w.editPod(name, func(pod *v1.Pod) {
+		setWaiting(pod)
+		setStopped(pod)
+		pod.Status.Phase = phase
+	})
+}
+
+// addEphemeralUser adds a StatefulSet of one pod with a generic ephemeral volume.
+func (w *world) addEphemeralUser(name, node string) {
+	claim := &v1.PersistentVolumeClaimTemplate{Spec: v1.PersistentVolumeClaimSpec{AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}}}
+	pod := newPodWithClaim(name, node, "StatefulSet", name)
+	pod.Spec.Volumes[0].VolumeSource = v1.VolumeSource{Ephemeral: &v1.EphemeralVolumeSource{VolumeClaimTemplate: claim}}
+
+	w.addStatefulSet(name, driverOf(name), pod)
+	w.syncEphemeralVolume(pod)
+}
+
+func hasEphemeralVolume(pod *v1.Pod) bool { return pod.Spec.Volumes[0].Ephemeral != nil }
+
+// syncEphemeralVolume provisions a claim for a new pod, and deletes the claim and the volume of a pod that is gone.
+func (w *world) syncEphemeralVolume(template *v1.Pod) {
+	if !hasEphemeralVolume(template) {
+		return
+	}
+
+	w.readChanges()
+	name := template.Name
+	claimName := name + "-" + template.Spec.Volumes[0].Name
+	pod := w.pods[name]
+	hasClaim := fakeapi.Get[v1.PersistentVolumeClaim](w.api, template.Namespace, claimName) != nil
+
+	switch {
+	case pod != nil && !hasClaim:
+		owner := metav1.NewControllerRef(pod, v1.SchemeGroupVersion.WithKind("Pod"))
+		claim := metav1.ObjectMeta{Namespace: pod.Namespace, Name: claimName, UID: "claim-" + pod.UID, OwnerReferences: []metav1.OwnerReference{*owner}}
+		w.addBoundClaim(claim, name, driverOf(name), v1.ReadWriteOnce)
+	case pod != nil:
+	case hasClaim:
+		w.logf("the ephemeral volume of %s is deleted", name)
+		w.deletedVolumes = append(w.deletedVolumes, name)
+		fakeapi.Delete[v1.PersistentVolumeClaim](w.api, template.Namespace, claimName)
+	case w.attachments[name] == nil && w.hasOldEphemeralVolume(template):
+		fakeapi.Delete[v1.PersistentVolume](w.api, "", name)
+	}
+}
+
+// hasOldEphemeralVolume reports whether the volume of a deleted pod still exists. The model names each volume after
+// its workload, so the successor waits for that name. A real one would not have to.
+func (w *world) hasOldEphemeralVolume(template *v1.Pod) bool {
+	return hasEphemeralVolume(template) && w.pods[template.Name] == nil && fakeapi.Get[v1.PersistentVolume](w.api, "", template.Name) != nil
+}
+
+// addPeers adds an OrderedReady StatefulSet whose pods are Ready only while more than half of them run. If it loses
+// all its pods, it never gets beyond the first. Its name must begin with "db-".
+func (w *world) addPeers(set string, nodes ...string) {
+	var names []string
+	for ordinal := range nodes {
+		names = append(names, fmt.Sprint(set, "-", ordinal))
+	}
+
+	w.peerSets = append(w.peerSets, names)
+	w.addReplicas(set, nodes...)
+}
+
+// peersOf returns the pods of a workload's StatefulSet if that needs a quorum, and otherwise nil.
+func (w *world) peersOf(workload string) []string {
+	for _, names := range w.peerSets {
+		if slices.Contains(names, workload) {
+			return names
+		}
+	}
+	return nil
+}
+
+// probePeers is the readiness probe of a running pod that needs its peers.
+func (w *world) probePeers(name string) {
+	peers := w.peersOf(name)
+	if peers == nil {
+		return
+	}
+
+	running := 0
+	for _, peer := range peers {
+		if len(w.writersOf(peer)) > 0 {
+			running++
+		}
+	}
+
+	hasQuorum := 2*running > len(peers)
+	if saysReady(w.pods[name]) == hasQuorum {
+		return
+	}
+
+	w.editPod(name, func(pod *v1.Pod) {
+		pod.Status.ContainerStatuses[0].Ready = hasQuorum
+		setCondition(pod, v1.PodCondition{Type: v1.ContainersReady, Status: conditionOf(hasQuorum)})
+		setCondition(pod, v1.PodCondition{Type: v1.PodReady, Status: conditionOf(hasQuorum)})
+	})
+}
