@@ -12,6 +12,7 @@
 //	owners        workloads that are scaled, edited or deleted, and pods that own pods
 //	programs      pods with faults of their own
 //	machines      machines and their kubelets
+//	monitor       the node monitor and its reports
 //	shutdown      the kubelet's graceful node shutdown
 //	ports         what the kubelets' ports answer
 //	devices       BMCs, outlets and their agent
@@ -28,6 +29,8 @@
 //	deletions     taint eviction and the garbage collector of pods, at their default rates
 //	users         drains, reboots, repairs and other things that people do
 //	tools         kured, Talos, OpenShift, Cluster API, Karpenter and cluster-autoscaler
+//	draws         the random numbers of a seed
+//	jitter        the seeded jitter of ha-sidecar and client-go
 //	clusters      random clusters of 3 to 12 nodes with the default limit
 //	replica       the processes of ha-sidecar
 //	connection    their requests to the API server
@@ -39,6 +42,9 @@
 //	harm          W10; checked in every test
 //	oldboot       W13; checked in every test
 //	alone         W14; each history with ha-sidecar and without
+//	incidents     the troubles of the storage and the fragile pods in those histories
+//	uptime        the comparison of both runs
+//	exemptions    the documented costs that this comparison allows
 //	rules         the critical alerts of the chart, read from its file
 //	pager         those alerts against the histories of alone
 //	ordinary      W15; days without a real failure
@@ -53,8 +59,18 @@
 // status. TestNeverWorseThanKubernetesAlone plays each history twice. TestOrdinaryDaysCostNothing plays each day with
 // each protection. TestSecondFailures plays a failure after another one, and in an untouched cluster.
 // TestOnCall leaves a failure unattended, judges the pager, and then follows status.
-// For all of them, -histories=N plays more, and -first=SEED repeats one.
+// For all of them, -histories=N plays more, and -first=SEED -histories=1 plays one again.
 // TestAccidentAtEachPoint plays a sample of its combinations, and all with -every=1.
+//
+// A seed repeats the cluster, the settings, the faults and their times, because all are drawn before the world starts.
+// It repeats the mishap of the nth operation of one name on one object, and the jitter at each instant. The last failure
+// of an untidy history hits the pod that the seed ranks first among those that status calls protected.
+//
+// A seed does not repeat what Go leaves to chance inside ha-sidecar: the order of goroutines that wake at one instant,
+// the choice of a select, and the order of a map. Nor does it repeat random names, or client-go's delay before it sends
+// an event again. So totals can differ between two runs, and a fault that needs one order may need -count to show again.
+// make histories-twice measures this. To keep it so, draw nothing from a shared sequence once a world runs (see
+// history.about), and sort a map before a loop over it writes to the API server.
 //
 // The model has no RBAC. Its Kubernetes sets no NoExecute taint for a node's conditions, though it evicts after five
 // minutes. No process of ha-sidecar dies with a machine unless a scenario kills it.
