@@ -221,6 +221,10 @@ model-slow: MODEL_PART = -run $(call named,test/suites/model/slow.txt)
 model model-quick model-slow: $(BIN)/gotestsum
 	CGO_ENABLED=0 $(call report,$@,pkgname-and-test-fails) -vet=off -timeout 30m ./test/suites/model $(MODEL_PART) $(TESTFLAGS)
 
+.PHONY: model-race
+model-race: $(BIN)/gotestsum race ## A part of the model, including the power fence, with the race detector (a C compiler)
+	$(call report,$@,pkgname-and-test-fails) -race -vet=off -timeout 30m ./test/suites/model -run $(call named,test/suites/model/race.txt) $(TESTFLAGS)
+
 # tagged FOLDER is the pattern for those tests of a package that make unit does not run.
 tagged = "^($$(grep -l '^//go:build integration' $(1)/*_test.go | xargs sed -n 's/^func \(Test[A-Za-z0-9_]*\).*/\1/p' | paste -sd '|' -))$$"
 .PHONY: smoke

@@ -21,7 +21,9 @@ func TestSmokeListNamesExistingTests(t *testing.T) {
 	rig.Must(t, err)
 	slow, err := os.ReadFile(filepath.Join(root, "test", "suites", "model", "slow.txt"))
 	rig.Must(t, err)
-	rows := regexp.MustCompile(`(?m)^(\.\S+) (.*)$`).FindAllStringSubmatch(string(list)+string(onRealNodes)+string(slow), -1)
+	race, err := os.ReadFile(filepath.Join(root, "test", "suites", "model", "race.txt"))
+	rig.Must(t, err)
+	rows := regexp.MustCompile(`(?m)^(\.\S+) (.*)$`).FindAllStringSubmatch(string(list)+string(onRealNodes)+string(slow)+string(race), -1)
 	if len(rows) == 0 {
 		t.Fatal("test/smoke.txt names no test")
 	}
