@@ -171,6 +171,19 @@ func TestAFailedVolumeIsUnmounted(t *testing.T) {
 	})
 }
 
+func TestANewMountOfAFailedVolumeIsARecovery(t *testing.T) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
+		s.set(func() { s.results["a"] = offlineDevice })
+		s.sleep(DefaultInterval + repeated)
+		s.set(func() { clear(s.results) })
+		s.sleep(time.Minute)
+
+		s.set(func() { s.results["a"] = nil })
+		s.sleep(DefaultInterval + repeated)
+		s.wantVolumes("once the new mount has passed a check", recoveredReport("a"))
+	})
+}
+
 // A pod that came back before the volume is unstaged would get the broken mount again.
 func TestADamagedMountIsReportedUntilItIsUnstaged(t *testing.T) {
 	run(t, []volume.Handle{"a"}, func(s *fixture) {

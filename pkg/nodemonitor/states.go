@@ -43,7 +43,8 @@ type volumeState struct {
 type states struct {
 	interval, timeout time.Duration
 	volumes           map[volume.Handle]*volumeState
-	// inherited has the volumes that the previous process reported as failing, until they pass a check.
+	// inherited has the volumes that the previous process reported as failing, or whose previous mount failed,
+	// until they pass a check.
 	inherited sets.Set[volume.Handle]
 	// leaving has the volumes that were unmounted, until they are unstaged.
 	leaving sets.Set[volume.Handle]
@@ -78,6 +79,7 @@ func (s *states) update(found map[volume.Handle][]target, now time.Time) (unmoun
 			// A check that hangs on an old mount does not apply to a new one.
 			fresh := &volumeState{next: now}
 			if v != nil {
+				s.inheritFromMount(handle, v)
 				fresh.recoveredAt, fresh.condition = v.recoveredAt, v.damage()
 			}
 			s.volumes[handle], v = fresh, fresh
@@ -92,6 +94,7 @@ func (s *states) update(found map[volume.Handle][]target, now time.Time) (unmoun
 		if v.mounted {
 			unmounted = true
 			s.leaving.Insert(handle)
+			s.inheritFromMount(handle, v)
 			v = &volumeState{recoveredAt: v.recoveredAt, condition: v.damage()}
 			s.volumes[handle] = v
 		}
@@ -100,6 +103,14 @@ func (s *states) update(found map[volume.Handle][]target, now time.Time) (unmoun
 		}
 	}
 	return unmounted
+}
+
+// inheritFromMount remembers that a mount has ended while it failed. Without a report of recovery, the leader would
+// evict the next pod that uses the volume on this node, although its mount works.
+func (s *states) inheritFromMount(handle volume.Handle, ended *volumeState) {
+	if ended.condition != nil && ended.damage() == nil {
+		s.inherited.Insert(handle)
+	}
 }
 
 // mountedAnew reports whether the volume was unmounted, or its mounts were replaced during a check.

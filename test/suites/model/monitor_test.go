@@ -40,7 +40,7 @@ type monitor struct {
 	listAt time.Time
 	// leaving has the workloads whose pod has ended, and whose volume is still staged.
 	leaving sets.Set[string]
-	// inherited has the volumes that the previous process reported as failing.
+	// inherited has the volumes that the previous process reported as failing, or whose previous mount failed.
 	inherited   sets.Set[volume.Handle]
 	recoveredAt map[volume.Handle]time.Time
 
@@ -177,6 +177,10 @@ func (w *world) csiVolumeOf(workload string) (driver, id string) {
 
 // noteUnmount drops a volume from the report. That is not a recovery.
 func (mon *monitor) noteUnmount(workload string) {
+	if mount := mon.mounts[workload]; mount.reason != "" {
+		mon.inherited.Insert(mount.handle)
+	}
+
 	delete(mon.mounts, workload)
 	mon.leaving.Insert(workload)
 	mon.beginPollingHold()

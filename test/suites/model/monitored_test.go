@@ -56,3 +56,19 @@ func TestNodeMonitorKeepsTheHoldWhileAFencedVolumeIsMounted(t *testing.T) {
 		w.await("n1 is still held", 0, func() bool { return w.isHeld("n1") })
 	})
 }
+
+func TestSuccessorWhoseNewMountWorksStaysOnTheSameNode(t *testing.T) {
+	play(t, monitoredSetups["detach"], func(w *world) {
+		w.do(func() { traits["a toleration of the hold"](w, w.machine("n1")) })
+		w.spreadRenewals()
+		w.each(breakMount, "n1")
+		w.await("the pod runs again", oneMove, w.allRun)
+
+		w.run(5 * time.Minute)
+
+		if w.hasCauseToPage() {
+			w.t.Errorf("the pager fires with %v", w.pager.current)
+		}
+		w.await("no working pod was evicted", 0, func() bool { return len(w.stoppedPods) == 0 })
+	})
+}
