@@ -186,13 +186,13 @@ func (w *world) serveDeletion(name string, options metav1.DeleteOptions) error {
 	case len(options.DryRun) > 0:
 	case ptr.Deref(options.GracePeriodSeconds, 1) == 0:
 		w.logf("ha-sidecar deletes pod %s by force", name)
-		w.noteDeletion(pod)
+		w.noteDeletion(deletesByForce, pod)
 		w.checkForcedDeletion(pod)
 		w.forced.Insert(pod.UID)
 		w.forceDelete(name)
 	default:
 		w.logf("ha-sidecar evicts pod %s", name)
-		w.noteDeletion(pod)
+		w.noteDeletion(evicts, pod)
 		w.evictions++
 		w.editPod(name, terminate)
 	}

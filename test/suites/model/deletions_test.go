@@ -52,6 +52,10 @@ func mustLeave(pod *v1.Pod, node *v1.Node) bool {
 }
 
 func (w *world) deletePods() {
+	if w.suspendsEvictions() {
+		w.evictionsSuspendedAt = time.Now()
+	}
+
 	collects := w.isDue(gcPeriod) && len(w.collector.waiting) == 0
 	for _, m := range w.machines {
 		if node := w.nodes[m.name]; node != nil {
@@ -103,7 +107,8 @@ func (w *world) evictAfterToleration(node *v1.Node) {
 	if w.stalled || state.Ready() || hasOutOfService(node) || time.Since(state.Since) < defaultToleration {
 		return
 	}
-	if w.suspendsEvictions() {
+	// Kubernetes removes its NoExecute taints while no node is Ready, so the toleration begins again afterwards.
+	if time.Since(w.evictionsSuspendedAt) < defaultToleration {
 		return
 	}
 	for _, pod := range w.podsOn(node.Name) {

@@ -11,12 +11,15 @@
 //	workloads     StatefulSets and Deployments with their claims
 //	owners        workloads that are scaled, edited or deleted, and pods that own pods
 //	programs      pods with faults of their own
+//	fragile       Jobs, ephemeral volumes, and StatefulSets whose pods need their peers
 //	machines      machines and their kubelets
+//	mounting      mounts that take time or fail, and the kubelet's events
 //	monitor       the node monitor and its reports
 //	shutdown      the kubelet's graceful node shutdown
 //	ports         what the kubelets' ports answer
 //	devices       BMCs, outlets and their agent
 //	storage       the storage and its driver, with both fences
+//	backends      outages of the storage and of its node plugins, and StorageClasses
 //	attacher      the vendor's attacher, and the admission policy of the detach fence
 //	election      that attacher on two nodes, where it can freeze
 //	attacherpods  that attacher in pods that a drain moves
@@ -48,6 +51,10 @@
 //	rules         the critical alerts of the chart, read from its file
 //	pager         those alerts against the histories of alone
 //	ordinary      W15; days without a real failure
+//	hiccups       the events of those days that befall nodes
+//	upkeep        those that befall the storage and its driver
+//	coldstart     those that follow a power cut
+//	costs         the judge of those days, with the documented costs
 //	aftermath     a second failure, whatever became of the first node
 //	truth         W11 and W12; checked in untidy histories
 //	obedience     a user who takes each remedy literally
@@ -73,5 +80,6 @@
 // history.about), and sort a map before a loop over it writes to the API server.
 //
 // The model has no RBAC. Its Kubernetes sets no NoExecute taint for a node's conditions, though it evicts after five
-// minutes. No process of ha-sidecar dies with a machine unless a scenario kills it.
+// minutes. No process of ha-sidecar dies with a machine unless a scenario kills it. Its kubelets neither combine nor
+// drop events, and no event expires.
 package model

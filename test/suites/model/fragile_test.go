@@ -150,6 +150,27 @@ func (w *world) peersOf(workload string) []string {
 	return nil
 }
 
+// hasPeerOn reports whether a node has another pod of a workload's quorum.
+func (w *world) hasPeerOn(node, workload string) bool {
+	return slices.ContainsFunc(w.peersOf(workload), func(peer string) bool {
+		return peer != workload && w.pods[peer] != nil && w.pods[peer].Spec.NodeName == node
+	})
+}
+
+// findNodeWithoutPeer is the scheduler's preference to spread peers. It returns "" for other pods, or if no such node fits.
+func (w *world) findNodeWithoutPeer(template *v1.Pod) string {
+	if w.peersOf(template.Name) == nil {
+		return ""
+	}
+
+	for _, m := range w.machines {
+		if fits(template, w.nodes[m.name]) && !w.hasPeerOn(m.name, template.Name) {
+			return m.name
+		}
+	}
+	return ""
+}
+
 // probePeers is the readiness probe of a running pod that needs its peers.
 func (w *world) probePeers(name string) {
 	peers := w.peersOf(name)

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"fmt"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -44,8 +45,38 @@ func (w *world) carriesControlPlane(m *machine) bool {
 	})
 }
 
+type interventionKind string
+
+const (
+	evicts         interventionKind = "evicts"
+	deletesByForce interventionKind = "deletes by force"
+	cutsOff        interventionKind = "fences"
+	switchesOff    interventionKind = "switches off"
+)
+
+// intervention is something that ha-sidecar does to a pod, to a volume that is being written, or to a machine.
+type intervention struct {
+	kind    interventionKind
+	machine *machine
+	// workload is "" for a machine, and for a pod without a volume.
+	workload string
+}
+
+func (i intervention) String() string {
+	return fmt.Sprintf("ha-sidecar %s %q on %s", i.kind, i.workload, i.machine.name)
+}
+
+func (w *world) noteIntervention(i intervention) {
+	if w.onIntervention != nil {
+		w.onIntervention(i)
+	}
+}
+
 // checkSwitch runs when "off" or "on" is sent.
 func (w *world) checkSwitch(a action, m *machine) {
+	if a == actionOff {
+		w.noteIntervention(intervention{kind: switchesOff, machine: m})
+	}
 	if m.inMaintenance {
 		w.violated("%s %s while a user has drained it for a reboot or a repair", a, m.name)
 	}
@@ -53,6 +84,8 @@ func (w *world) checkSwitch(a action, m *machine) {
 
 // checkCutOff runs when the storage takes a volume from a running pod.
 func (w *world) checkCutOff(m *machine, name string) {
+	w.noteIntervention(intervention{kind: cutsOff, machine: m, workload: name})
+
 	healthy := !m.broken.Has(name) && !m.storageLost
 	if pod := w.podOf(name); m.mute && w.storage.fencesByUnpublish() {
 		// A kubelet that stops no pod loses the volume of a pod that Kubernetes has deleted.
@@ -67,17 +100,24 @@ func (w *world) checkCutOff(m *machine, name string) {
 	}
 }
 
-// noteDeletion records a pod that ha-sidecar deletes or evicts, if its containers run and its mount works.
-func (w *world) noteDeletion(pod *v1.Pod) {
-	if pod.Spec.NodeName == "" || pod.Status.Phase != v1.PodRunning {
+// noteDeletion reports a pod that ha-sidecar deletes or evicts. It records the pod if its containers run and its mount works.
+func (w *world) noteDeletion(kind interventionKind, pod *v1.Pod) {
+	if pod.Spec.NodeName == "" {
 		return
 	}
-	m, workload := w.machine(pod.Spec.NodeName), workloadOf(pod)
+
+	m := w.machine(pod.Spec.NodeName)
+	workload := ""
+	if len(pod.Spec.Volumes) > 0 {
+		workload = workloadOf(pod)
+	}
+	w.noteIntervention(intervention{kind: kind, machine: m, workload: workload})
+
 	works := m.runs[workload] == pod.UID && !m.broken.Has(workload)
 	if len(pod.Spec.Volumes) == 0 {
 		works = m.isBooted() && pod.DeletionTimestamp == nil
 	}
-	if works {
+	if works && pod.Status.Phase == v1.PodRunning {
 		w.stoppedPods = append(w.stoppedPods, pod.Name)
 	}
 }

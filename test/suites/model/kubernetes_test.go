@@ -25,11 +25,13 @@ const maxWaitForUnmount = 6 * time.Minute
 // runKubernetes is kube-controller-manager and the scheduler. They go on while only others have lost the API
 // server, which is the worse case.
 func (w *world) runKubernetes() {
-	if !w.hasControlPlane() {
+	if !w.hasControlPlane() || w.blackout {
 		return
 	}
 	for _, m := range w.machines {
-		if node := w.nodes[m.name]; node != nil && !nodestate.Reported(node).Unknown() && time.Since(m.renewed) >= monitorGrace {
+		// A controller that has just started gives each node the whole grace period.
+		silence := min(time.Since(m.renewed), time.Since(w.kubernetesStartedAt))
+		if node := w.nodes[m.name]; node != nil && !nodestate.Reported(node).Unknown() && silence >= monitorGrace {
 			w.setReady(m.name, v1.ConditionUnknown)
 		}
 		w.markPodsNotReady(m)

@@ -342,8 +342,12 @@ func (w *world) reportVolumeHealth(m *machine, pod *v1.Pod) {
 	if m.cannotKill(workloadOf(pod)) {
 		entry.HealthConditions[0].Reason = "NotResponding"
 	}
-	reported := slices.ContainsFunc(pod.Status.VolumeHealth, func(h v1.PodVolumeHealth) bool { return len(h.HealthConditions) > 0 })
-	if reported != m.broken.Has(workloadOf(pod)) {
+
+	var reported []v1.VolumeHealthCondition
+	if len(pod.Status.VolumeHealth) > 0 {
+		reported = pod.Status.VolumeHealth[0].HealthConditions
+	}
+	if !slices.Equal(reported, entry.HealthConditions) {
 		w.editPod(pod.Name, func(pod *v1.Pod) { pod.Status.VolumeHealth = []v1.PodVolumeHealth{entry} })
 	}
 }

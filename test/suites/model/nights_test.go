@@ -197,11 +197,12 @@ func (n *night) strike() {
 
 // drawOrdinaryEvent returns a function that scrapes while a tool lets the time pass. No tool removes a member of etcd.
 func (n *night) drawOrdinaryEvent(s setup) (begin func()) {
-	var event func(*day)
-	if n.event, event = pick(n.history, ordinaryEvents); s.roles != nil {
+	n.event, _ = pick(n.history, nodeEvents)
+	if s.roles != nil {
 		n.event = oneOf(n.history, "reboots by kured", "an upgrade of Talos", "a restart of the API server")
-		event = ordinaryEvents[n.event]
 	}
+
+	event := nodeEvents[n.event](eventDraw{history: n.about("event")})
 	if n.event == "expired certificates" { // Only a person ends that.
 		n.event, event = "nothing", func(*day) {}
 	}

@@ -2,7 +2,7 @@ package model
 
 import (
 	"fmt"
-	"math/rand/v2"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -10,51 +10,156 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// This file has W15: on a day without a real failure, ha-sidecar switches no machine off, stops no pod that works, and
-// leaves no hold behind.
+// This file has W15: on a day without a real failure, ha-sidecar deletes no pod, fences no volume, switches no machine
+// off and leaves no hold behind. The only exceptions are the documented ones of costs_test.go.
 
-// holdsEndWithin allows for the cooldown of the circuit breaker.
-const holdsEndWithin = 7 * time.Minute
+const (
+	// timersEndWithin outlasts the release timeout, the longest timer at whose end ha-sidecar could still act.
+	timersEndWithin = releaseTimeout + visibleWithin
+	// podsReturnWithin allows for the kubelet's longest backoff, and for a forced detach by Kubernetes.
+	podsReturnWithin = 9 * time.Minute
+)
 
-// day is a history of a few ordinary events, one after the other. Only the scenario's goroutine uses its fields.
+// day plays a few ordinary events, one after the other. All of them are drawn before its world exists.
 type day struct {
 	*history
+	bill
 	// gracefulShutdown is true if the kubelets have a shutdownGracePeriod.
 	gracefulShutdown bool
-	// busy is the machine that has a hiccup beside the current event, or nil.
-	busy *machine
+	// mountTimeout is that of all StorageClasses, or 0.
+	mountTimeout time.Duration
+}
+
+// ordinaryEvent returns when its tool has finished, or its hiccup is over.
+type ordinaryEvent func(*day)
+
+// eventDraw draws the details of one event.
+type eventDraw struct {
+	*history
+	// long allows a duration past a timer of ha-sidecar, for which the manual names a cost.
+	long bool
+}
+
+// duration draws from least to short seconds, or for a long event from short to long seconds.
+func (e eventDraw) duration(least, short, long int) time.Duration {
+	if e.long {
+		return e.seconds(short, long)
+	}
+	return e.seconds(least, short)
+}
+
+// mostMachines is more than any day has.
+const mostMachines = 32
+
+// machineOrder gives each machine a rank, also those that are added during the day.
+type machineOrder []int
+
+func (e eventDraw) order() machineOrder { return e.random.Perm(mostMachines) }
+
+// inOrder returns the machines that have a Node.
+func (d *day) inOrder(order machineOrder) (machines []*machine) {
+	d.do(func() {
+		for _, i := range order {
+			if i < len(d.machines) && d.nodes[d.machines[i].name] != nil {
+				machines = append(machines, d.machines[i])
+			}
+		}
+	})
+	return machines
+}
+
+// plannedEvent is an event of a day, with the quiet time after it.
+type plannedEvent struct {
+	name  string
+	play  ordinaryEvent
+	pause time.Duration
 }
 
 func TestOrdinaryDaysCostNothing(t *testing.T) {
 	totals := map[string]int{}
 	for seed := *firstSeed; seed < *firstSeed+*histories; seed++ {
 		for _, protection := range []string{"detach", "power", "both", "sidecar", "lease"} {
-			t.Run(fmt.Sprint(seed, "/", protection), func(t *testing.T) {
-				d := &day{history: &history{random: rand.New(rand.NewPCG(seed, 4))}}
-				play(t, d.drawSetup(protection), func(w *world) {
-					d.world = w
-					totals["ordinaryDays/"+protection]++
-					totals["ordinaryEvents"] += d.play()
-				})
-			})
+			t.Run(fmt.Sprint(seed, "/", protection), func(t *testing.T) { playDay(t, seed, protection, totals) })
 		}
 	}
 	logTotals(t, totals)
 }
 
-// drawSetup draws the same numbers for each protection, so that all of them meet the same day.
+// playDay draws the same numbers for each protection, so that all of them meet the same day.
+func playDay(t *testing.T, seed uint64, protection string, totals map[string]int) {
+	t.Helper()
+	h := newHistory(seed, 4)
+	d := &day{history: h, gracefulShutdown: h.oneIn(2), mountTimeout: oneOf(h, 0, 0, 0, 0, time.Minute, 3*time.Minute)}
+	s := d.drawSetup(protection)
+	testsPower := !h.oneIn(4)
+	events := drawEvents(h.about("events"))
+
+	play(t, s, func(w *world) {
+		if testsPower && !w.noPower {
+			w.testPower(w.lastMachine().name, true)
+		}
+		w.spreadRenewals()
+
+		d.play(events)
+
+		totals["ordinaryDays/"+protection]++
+		totals["ordinaryEvents"] += len(events)
+		w.do(func() { d.addCostsTo(totals) })
+	})
+}
+
+// drawEvents draws two or three events. Only the last may be long, since a node that it gets fenced needs a user.
+func drawEvents(h *history) []plannedEvent {
+	kinds := maps.Clone(nodeEvents)
+	maps.Copy(kinds, storageEvents)
+
+	events := make([]plannedEvent, oneOf(h, 2, 2, 3))
+	withStorage := h.random.IntN(len(events))
+	for i := range events {
+		name, draw := pick(h, kinds)
+		if i == withStorage {
+			name, draw = pick(h, storageEvents)
+		}
+
+		long := i == len(events)-1 && !h.oneIn(4)
+		events[i] = plannedEvent{name: name, play: draw(eventDraw{h.about(i), long}), pause: h.seconds(1, 30)}
+	}
+	return events
+}
+
 func (d *day) drawSetup(protection string) setup {
 	h := d.history
 	setups := h.drawFences()
 	_, lease := pick(h, setups)
 	lease.commonFlags = oneOf(h, []string{byLease}, quickest)
 	setups["lease"] = lease
-	s, nodeGroups, electedAttacher := setups[protection], h.oneIn(2), h.oneIn(3)
-	d.gracefulShutdown = h.oneIn(2)
+
+	nodeGroups := h.oneIn(2)
+	electedAttacher := h.oneIn(3)
+	c := h.drawSmallCluster(oneOf(h, 3, 3, 5, 12))
+	fewVolumes := h.oneIn(6)
+	if fewVolumes {
+		c = cluster{nodes: oneOf(h, 10, 15), nodeMonitor: c.nodeMonitor}
+	}
+	addTenants := drawTenants(h)
+
+	s := setups[protection]
 	s.prepare = func(w *world) {
-		w.logf("detach fence %v, power fence %v, the sidecar's fence %q, node groups %v", w.detachFence, !w.noPower, w.storageFence, nodeGroups)
+		d.world = w
+		w.logf("detach fence %v, power fence %v, the sidecar's fence %q, node groups %v, mount timeout %v",
+			w.detachFence, !w.noPower, w.storageFence, nodeGroups, d.mountTimeout)
+
+		if fewVolumes {
+			w.keepWorkloads("db-0", "db-1")
+		}
+		addTenants(w)
+		if d.mountTimeout > 0 {
+			w.annotateClasses(volume.AnnotationMountTimeout, d.mountTimeout.String())
+		}
+
 		for _, m := range w.machines {
 			if nodeGroups {
 				w.autoscale(m)
@@ -64,36 +169,103 @@ func (d *day) drawSetup(protection string) setup {
 			w.deployAttacher()
 		}
 	}
-	return h.drawCluster(3).apply(s)
+	return c.apply(s)
 }
 
-func (d *day) play() (events int) {
-	if !d.oneIn(4) && !d.noPower {
-		d.testPower(d.lastMachine().name, true)
-	}
-	d.spreadRenewals()
-	events = 3 + d.random.IntN(3)
-	for range events {
-		name, event := pick(d.history, ordinaryEvents)
-		d.logf("EVENT %s", name)
-		event(d)
-		d.await("all kubelets report after "+name, 2*time.Minute, d.allReport)
-		d.busy = nil
-		d.run(d.seconds(1, 30))
-		d.wantNothingStopped(name)
-	}
-	d.run(visibleWithin)
-	d.await("all pods run, and no hold or fence is left", holdsEndWithin, d.isUnmarked)
-	d.wantNothingStopped("the last event")
-	return events
-}
-
-func (d *day) wantNothingStopped(after string) {
-	d.do(func() {
-		if offs := d.count("off"); offs > 0 || d.storage.fences > 0 || len(d.stoppedPods) > 0 {
-			d.t.Fatalf("after %s: %d power-offs, %d working pods fenced, working pods deleted: %v", after, offs, d.storage.fences, d.stoppedPods)
+// drawSmallCluster draws a cluster with at most so many nodes.
+func (h *history) drawSmallCluster(mostNodes int) cluster {
+	for {
+		if c := h.drawCluster(3); c.nodes <= mostNodes {
+			return c
 		}
-	})
+	}
+}
+
+// archiveWorkload has a StorageClass of its own.
+const archiveWorkload = "db-archive"
+
+// drawTenants returns a function that adds workloads to the first three nodes, each in its own namespace.
+func drawTenants(h *history) func(*world) {
+	hasPeers := h.oneIn(2)
+	ephemeralOn := oneOf(h, "", "n0", "n1")
+	archiveOn := oneOf(h, "", "n2")
+
+	return func(w *world) {
+		if hasPeers {
+			w.inNamespace("queue", func() { w.addPeers("db-peers", "n0", "n1", "n2") })
+		}
+		if ephemeralOn != "" {
+			w.inNamespace("cache", func() { w.addEphemeralUser("db-scratch", ephemeralOn) })
+		}
+		if archiveOn != "" {
+			w.inNamespace("records", func() { w.addWorkload(archiveWorkload, archiveOn, blockDriver) })
+			w.setClass(archiveWorkload, "archive")
+		}
+	}
+}
+
+func (d *day) play(events []plannedEvent) {
+	d.do(d.openBill)
+
+	var endedAt time.Time
+	for _, event := range events {
+		d.spreadPeers()
+		d.logf("EVENT %s", event.name)
+		d.do(func() { d.beginEvent(event.name) })
+		event.play(d)
+		endedAt = time.Now()
+
+		d.await("all kubelets report after "+event.name, stepTimeout, d.allReport)
+		d.await("all pods are Ready after "+event.name, podsReturnWithin, d.allAreReady)
+		d.run(event.pause)
+		d.do(d.checkLosses)
+	}
+
+	d.run(timersEndWithin - time.Since(endedAt))
+	d.await("all pods are still Ready", 0, d.allAreReady)
+	d.awaitEndOfHolds()
+	d.do(d.checkLosses)
+}
+
+// allAreReady reports whether each Job has ended, and each other workload runs and is Ready.
+func (w *world) allAreReady() bool {
+	for _, template := range w.allWorkloads() {
+		if !w.shouldRun(template.Name) {
+			continue
+		}
+		if runsToCompletion(template) || !w.isReady(template.Name) {
+			return false
+		}
+	}
+	return true
+}
+
+func (w *world) isReady(workload string) bool {
+	pod := w.podOf(workload)
+	return pod != nil && pod.DeletionTimestamp == nil && saysReady(pod) && w.runsWell(workload)
+}
+
+// spreadPeers is a user who waits until the pods that need a quorum are Ready, and moves them apart one at a time.
+// Otherwise the next reboot could end their quorum with Kubernetes alone.
+func (w *world) spreadPeers() {
+	for _, peers := range w.peerSets {
+		w.await("the peers are Ready on different nodes", podsReturnWithin, func() bool {
+			if slices.ContainsFunc(peers, func(name string) bool { return !w.isReady(name) }) {
+				return false
+			}
+
+			for _, name := range peers {
+				if !w.hasPeerOn(w.pods[name].Spec.NodeName, name) {
+					continue
+				}
+				if w.findNodeWithoutPeer(w.templateOf(name)) != "" {
+					w.terminatePodOf(name)
+				}
+				return false
+			}
+			return true
+		})
+	}
 }
 
 // members returns the machines that have a Node.
@@ -120,80 +292,4 @@ func (w *world) isUnmarked() bool {
 		}
 	}
 	return w.allRun()
-}
-
-// ordinaryEvents return when their tool has finished, or their hiccup is over.
-var ordinaryEvents = map[string]func(*day){
-	"reboots by kured":             func(d *day) { d.roll(d.rebootByKured) },
-	"an update of OpenShift":       func(d *day) { d.roll(d.updateOpenShift) },
-	"an upgrade of Talos":          func(d *day) { d.roll(d.upgradeTalos) },
-	"talosctl reboot":              func(d *day) { d.roll(d.rebootTalos) },
-	"a rollout of Cluster API":     func(d *day) { d.roll(d.replaceByClusterAPI) },
-	"a consolidation by Karpenter": func(d *day) { d.roll(d.consolidate) },
-	"a scale-down":                 func(d *day) { d.roll(d.scaleDown) },
-	"restarts of kubelets":         func(d *day) { d.interrupt(d.oneOrMore(), stopKubelet, d.seconds(2, 30), 10) },
-	"dead connections":             func(d *day) { d.interrupt(d.oneOrMore(), loseAPIServer, d.seconds(40, 55), 0) },
-	"a CNI upgrade":                func(d *day) { d.interrupt(d.shuffled(), loseNetworkPlugin, d.seconds(5, 40), 60) },
-	"a restart of the API server":  (*day).restartAPIServer,
-	"expired certificates":         (*day).expireCertificates,
-	"a paused VM":                  (*day).pauseVM,
-}
-
-// shuffled returns the members of the cluster that are not busy, in a random order.
-func (d *day) shuffled() (machines []*machine) {
-	d.do(func() { machines = slices.DeleteFunc(d.members(), func(m *machine) bool { return m == d.busy }) })
-	d.random.Shuffle(len(machines), func(i, j int) { machines[i], machines[j] = machines[j], machines[i] })
-	return machines
-}
-
-func (d *day) oneOrMore() []*machine {
-	all := d.shuffled()
-	return all[:oneOf(d.history, 1, 1, 2, len(all))]
-}
-
-func loseNetworkPlugin(m *machine) { m.notReady = true }
-
-// hiccup lets something befall a machine after a while, and ends it. It returns at once.
-func (d *day) hiccup(m *machine, begin func(*machine), after, lasts time.Duration) {
-	after += time.Second / 2 // This keeps it apart from the steps of the world.
-	d.later(after, func() { d.do(func() { d.logf("%s has a hiccup for %v", m.name, lasts); begin(m) }) })
-	d.later(after+lasts, func() { d.do(func() { m.ailments = ailments{} }) })
-}
-
-// interrupt gives each machine a hiccup that begins within spread seconds, and returns after the last one.
-func (d *day) interrupt(machines []*machine, begin func(*machine), lasts time.Duration, spread int) {
-	var last time.Duration
-	for _, m := range machines {
-		after := d.seconds(0, spread)
-		d.hiccup(m, begin, after, lasts)
-		last = max(last, after)
-	}
-	d.run(last + lasts + time.Second)
-}
-
-func (d *day) restartAPIServer() {
-	d.do(func() { d.setAPIDown(true) })
-	d.run(d.seconds(3, 90))
-	d.do(func() { d.setAPIDown(false) })
-}
-
-// expireCertificates locks all kubelets out within half a minute. Kubelets that rotate their certificates exit five
-// minutes later. A user then repairs them all, again within half a minute.
-func (d *day) expireCertificates() {
-	const exitsAfter = 5 * time.Minute
-	lasts, rotate := oneOf(d.history, d.seconds(90, 180), d.seconds(420, 540)), d.oneIn(2)
-	d.interrupt(d.shuffled(), func(m *machine) {
-		if loseAPIServer(m); rotate && lasts > exitsAfter {
-			d.later(exitsAfter, func() { d.each(stopKubelet, m.name) })
-		}
-	}, lasts, 30)
-}
-
-// pauseVM is shorter with --node-failure=lease, which cannot tell a longer pause from a pulled cord.
-func (d *day) pauseVM() {
-	lasts := 20 * time.Second
-	if slices.Contains(d.commonFlags, byLease) {
-		lasts = 5 * time.Second
-	}
-	d.interrupt(d.shuffled()[:1], isolate, lasts, 0)
 }

@@ -154,7 +154,7 @@ func (w *world) runProcesses() {
 		w.electionAt = time.Time{}
 		w.startLeader()
 	}
-	if w.sidecar && w.besideDriver.dead && w.isDue(restartDelay) {
+	if w.sidecar && w.besideDriver.dead && w.isDue(restartDelay) && time.Now().After(w.sidecarDownUntil) {
 		w.startSidecar()
 	}
 }

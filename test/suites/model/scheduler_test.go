@@ -44,6 +44,9 @@ func (w *world) findNode(template *v1.Pod) string {
 	if hasOwnTolerations(template) && fits(template, w.nodes[template.Spec.NodeName]) {
 		return template.Spec.NodeName
 	}
+	if node := w.findNodeWithoutPeer(template); node != "" {
+		return node
+	}
 	for i := range w.machines {
 		at := (w.steps + i) % len(w.machines)
 		if w.fixedPlacement {

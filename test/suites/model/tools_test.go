@@ -17,15 +17,61 @@ var (
 	chosenForScaleDown   = v1.Taint{Key: "ToBeDeletedByClusterAutoscaler", Value: "946684800", Effect: v1.TaintEffectNoSchedule}
 )
 
-// roll lets a tool work on one node, or on two in turn. Sometimes the kubelet of another node has a hiccup meanwhile.
-func (d *day) roll(tool func(*machine)) {
-	if d.oneIn(4) {
-		d.busy = d.shuffled()[0]
-		d.hiccup(d.busy, oneOf(d.history, loseAPIServer, stopKubelet), d.seconds(0, 20), d.seconds(20, 55))
+// toolRun has what is drawn for a tool's work on one node. Each tool uses a part of it.
+type toolRun struct {
+	bootTime time.Duration
+	// reports is how much of a graceful shutdown reaches the API server.
+	reports lastReport
+	// install is the time to write a new system, and stop that to stop the services or to ask the cloud.
+	install, stop time.Duration
+	uncordonAfter time.Duration
+	// joinTime is how long a new node is not Ready, and nodeStays how long a Node outlasts its machine.
+	joinTime, nodeStays time.Duration
+	// These are true if an autoscaler adds another node, and if it cordons the old one.
+	replaces, cordons bool
+}
+
+func drawToolRun(e eventDraw) toolRun {
+	return toolRun{
+		bootTime:      oneOf(e.history, e.seconds(15, 45), e.duration(45, 90, 240), e.duration(90, 240, 480)),
+		reports:       oneOf(e.history, reportsShutdown, reportsPods, reportsUnmounts),
+		install:       e.duration(2, 60, 150),
+		stop:          e.seconds(1, 15),
+		uncordonAfter: e.seconds(1, 60),
+		joinTime:      e.duration(5, 30, 150),
+		nodeStays:     e.duration(20, 120, 420),
+		replaces:      e.oneIn(3),
+		cordons:       e.oneIn(2),
 	}
-	for _, m := range d.shuffled()[:oneOf(d.history, 1, 1, 2)] {
-		d.do(func() { m.bootTime = oneOf(d.history, d.seconds(15, 45), d.seconds(45, 90), d.seconds(90, 240)) })
-		tool(m)
+}
+
+// drawRoll lets a tool work on one node, or on two in turn. Sometimes the kubelet of another node has a hiccup meanwhile.
+func drawRoll(tool func(*day, *machine, toolRun)) func(eventDraw) ordinaryEvent {
+	return func(e eventDraw) ordinaryEvent {
+		order := e.order()
+		runs := []toolRun{drawToolRun(e)}
+		if e.oneIn(3) {
+			runs = []toolRun{drawToolRun(eventDraw{history: e.history}), runs[0]}
+		}
+
+		hasHiccup := e.oneIn(4)
+		hiccup := oneOf(e.history, loseAPIServer, stopKubelet)
+		hiccupAfter := e.seconds(0, 20)
+		hiccupLasts := e.seconds(20, 55)
+
+		return func(d *day) {
+			machines := d.inOrder(order)
+			if hasHiccup {
+				d.hiccup(machines[len(runs)], hiccup, hiccupAfter, hiccupLasts)
+			}
+
+			for i, r := range runs {
+				d.spreadPeers()
+				d.do(func() { machines[i].bootTime = r.bootTime })
+				d.each(d.forfeitPodsOf, machines[i].name)
+				tool(d, machines[i], r)
+			}
+		}
 	}
 }
 
@@ -57,67 +103,69 @@ func (w *world) awaitNoAttachments(m *machine) {
 	})
 }
 
+// awaitReadyNode allows for a second boot, since the power fence may end the first one after its boot time.
 func (w *world) awaitReadyNode(m *machine) {
-	w.await(m.name+" is Ready", stepTimeout, func() bool { return w.reportsReady(m) })
+	w.await(m.name+" is Ready", announcedBootCostsAfter+stepTimeout, func() bool { return w.reportsReady(m) })
 }
 
 // haltGracefully returns once the kubelet has shut down, and end has run.
-func (d *day) haltGracefully(m *machine, end func(*machine)) {
-	d.do(func() { d.announceShutdown(m, oneOf(d.history, reportsShutdown, reportsPods, reportsUnmounts), end) })
+func (d *day) haltGracefully(m *machine, r toolRun, end func(*machine)) {
+	d.do(func() { d.announceShutdown(m, r.reports, end) })
 	d.run(machineStopsAfter + time.Second)
 }
 
 // halt is a shutdown by systemd, which only some kubelets announce.
-func (d *day) halt(m *machine, end func(*machine)) {
+func (d *day) halt(m *machine, r toolRun, end func(*machine)) {
 	if d.gracefulShutdown {
-		d.haltGracefully(m, end)
+		d.haltGracefully(m, r, end)
 	} else {
 		d.each(end, m.name)
 	}
 }
 
 // rebootByKured does not wait for the volumes to be detached. It uncordons within a minute of the node's return.
-func (d *day) rebootByKured(m *machine) {
+func (d *day) rebootByKured(m *machine, r toolRun) {
 	d.cordonAndEvict(m)
-	d.halt(m, d.reboot)
+	d.halt(m, r, d.reboot)
 	d.awaitReadyNode(m)
-	d.run(d.seconds(1, 60))
+	d.run(r.uncordonAfter)
 	d.each(d.uncordon, m.name)
 }
 
 // updateOpenShift writes the new system between the drain and the reboot.
-func (d *day) updateOpenShift(m *machine) {
+func (d *day) updateOpenShift(m *machine, r toolRun) {
 	d.cordonAndEvict(m)
-	d.run(d.seconds(2, 40))
-	d.halt(m, d.reboot)
+	d.run(r.install)
+	d.halt(m, r, d.reboot)
 	d.awaitReadyNode(m)
 	d.each(d.uncordon, m.name)
 }
 
 // stopTalos shuts the kubelet down, and reboots the machine after a time in which its port refuses connections.
-func (d *day) stopTalos(m *machine, takes time.Duration) {
-	d.haltGracefully(m, func(m *machine) { m.shutdown = nil; stopKubelet(m) })
+func (d *day) stopTalos(m *machine, r toolRun, takes time.Duration) {
+	d.haltGracefully(m, r, func(m *machine) { m.shutdown = nil; stopKubelet(m) })
 	d.run(takes)
 	d.each(d.reboot, m.name)
 }
 
 // upgradeTalos installs while the kubelet is stopped. The machine may withdraw its cordon before its Node is Ready.
-func (d *day) upgradeTalos(m *machine) {
+func (d *day) upgradeTalos(m *machine, r toolRun) {
 	d.cordonAndEvict(m)
-	d.stopTalos(m, d.seconds(10, 60))
+	d.stopTalos(m, r, r.install)
 	d.await(m.name+" has booted", stepTimeout, m.isBooted)
 	d.each(d.uncordon, m.name)
 	d.awaitReadyNode(m)
 }
 
 // rebootTalos neither cordons nor drains.
-func (d *day) rebootTalos(m *machine) {
-	d.stopTalos(m, d.seconds(1, 10))
+func (d *day) rebootTalos(m *machine, r toolRun) {
+	d.do(func() { d.allowAnnouncedReboot(m, machineStopsAfter+r.stop+r.bootTime) })
+	d.stopTalos(m, r, r.stop)
 	d.awaitReadyNode(m)
 }
 
 // addReplacement adds a node with the labels of another, which is not Ready at first.
-func (d *day) addReplacement(old *machine) {
+func (d *day) addReplacement(old *machine, r toolRun) {
 	var m *machine
 	d.do(func() {
 		m = d.addMachine(time.Now())
@@ -125,41 +173,44 @@ func (d *day) addReplacement(old *machine) {
 		d.setReady(m.name, v1.ConditionFalse)
 		d.setLabels(m, old.labels)
 	})
-	d.run(d.seconds(5, 30))
+	d.run(r.joinTime)
 	d.do(func() { m.notReady = false })
 	d.awaitReadyNode(m)
 }
 
 // keepThreeNodes adds a replacement if the cluster would otherwise become smaller than that, and else sometimes.
-func (d *day) keepThreeNodes(leaving *machine) {
-	if d.oneIn(3) || len(d.shuffled()) <= 3 {
-		d.addReplacement(leaving)
+func (d *day) keepThreeNodes(leaving *machine, r toolRun) {
+	var nodes int
+	d.do(func() { nodes = len(d.nodes) })
+
+	if r.replaces || nodes <= 3 {
+		d.addReplacement(leaving, r)
 	}
 }
 
 // terminateInstance switches a machine off for good. Its Node stays for a while.
-func (d *day) terminateInstance(m *machine) {
-	d.halt(m, d.shutDown)
-	d.run(d.seconds(20, 120))
+func (d *day) terminateInstance(m *machine, r toolRun) {
+	d.halt(m, r, d.shutDown)
+	d.run(r.nodeStays)
 	d.each(d.removeNode, m.name)
 }
 
 // replaceByClusterAPI deletes the Node last, so the Node of the dead machine has no deletion timestamp.
-func (d *day) replaceByClusterAPI(m *machine) {
-	d.addReplacement(m)
+func (d *day) replaceByClusterAPI(m *machine, r toolRun) {
+	d.addReplacement(m, r)
 	d.cordonAndEvict(m)
 	d.awaitNoAttachments(m)
-	d.terminateInstance(m)
+	d.terminateInstance(m, r)
 }
 
 // consolidate sets no cordon. It deletes the Node before the drain, and its finalizer keeps the Node to the end.
-func (d *day) consolidate(m *machine) {
+func (d *day) consolidate(m *machine, r toolRun) {
 	d.do(func() { d.taintNode(m, disruptedByKarpenter) })
-	d.keepThreeNodes(m)
+	d.keepThreeNodes(m, r)
 	d.each(d.deleteNodeWithFinalizer, m.name)
 	d.evictAll(m)
 	d.awaitNoAttachments(m)
-	d.terminateInstance(m)
+	d.terminateInstance(m, r)
 }
 
 func (w *world) deleteNodeWithFinalizer(m *machine) {
@@ -168,14 +219,15 @@ func (w *world) deleteNodeWithFinalizer(m *machine) {
 }
 
 // scaleDown is cluster-autoscaler, which cordons only in some versions. It does not wait for the volumes.
-func (d *day) scaleDown(m *machine) {
-	d.keepThreeNodes(m)
+func (d *day) scaleDown(m *machine, r toolRun) {
+	d.keepThreeNodes(m, r)
 	d.do(func() {
-		if d.taintNode(m, chosenForScaleDown); d.oneIn(2) {
+		d.taintNode(m, chosenForScaleDown)
+		if r.cordons {
 			d.editNode(m.name, cordon)
 		}
 	})
 	d.evictAll(m)
-	d.run(d.seconds(5, 15))
-	d.terminateInstance(m)
+	d.run(r.stop)
+	d.terminateInstance(m, r)
 }

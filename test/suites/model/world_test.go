@@ -138,11 +138,20 @@ type world struct {
 	webhook func(clienttesting.Action) error
 	// afterWrite, if set, follows each other write that changes more than an event or a Lease.
 	afterWrite func()
+	// onIntervention, if set, sees each deletion of a pod, each fence of a writer and each "off".
+	onIntervention func(intervention)
 	// leader is ha-sidecar cluster, and besideDriver the sidecar. replicas has all processes so far.
 	leader, besideDriver *replica
 	replicas             []*replica
 	// electionAt is when the next leader starts, or zero.
 	electionAt time.Time
+	// sidecarDownUntil delays the restart of the sidecar.
+	sidecarDownUntil time.Time
+	// blackout stops kube-controller-manager, and kubernetesStartedAt is when it last started.
+	blackout            bool
+	kubernetesStartedAt time.Time
+	// evictionsSuspendedAt is when Kubernetes last found no Ready node.
+	evictionsSuspendedAt time.Time
 	// apiDown is true during an outage, and while the machines of the control plane do not suffice.
 	apiDown, outage bool
 	// apiDownAt is when the last outage began. recoveredAt is when the last one ended that a probe could not miss.
