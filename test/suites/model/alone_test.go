@@ -112,6 +112,7 @@ func (w *world) setFinalizers(name string, finalizers ...string) {
 type pairedHistory struct {
 	protection
 	cluster   cluster
+	fragile   fragilePods
 	incidents []incident
 	// optOutOn is the node of optedOutPod, or "".
 	optOutOn string
@@ -128,7 +129,7 @@ func (h *history) drawPairedHistory() pairedHistory {
 	for range 1 + h.random.IntN(3) {
 		name, _ := pick(h, nodeFaults)
 		lasts := oneOf(h, h.seconds(10, 40), h.seconds(40, 120), h.seconds(300, 400), never)
-		i := incident{name, fmt.Sprint("n", h.random.IntN(min(4, p.cluster.nodes-1))), h.seconds(30, 240), lasts}
+		i := incident{name, h.drawFailingNode(p.cluster), h.seconds(30, 240), lasts}
 		p.incidents = append(p.incidents, i)
 		if side, _ := pick(h, sideFaults); h.oneIn(2) {
 			p.incidents = append(p.incidents, incident{side, i.node, i.at + h.seconds(0, 60) - 20*time.Second, h.seconds(60, 400)})
@@ -140,6 +141,9 @@ func (h *history) drawPairedHistory() pairedHistory {
 			p.optOutOn = i.node
 		}
 	}
+
+	p.fragile = h.drawFragilePods(p.cluster)
+	p.drawStorageIncident(h)
 	return p
 }
 
@@ -168,6 +172,7 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 		if alone {
 			w.do(func() { w.kill(2 * comparedFor) })
 		}
+		w.do(func() { p.fragile.addTo(w) })
 		w.spreadRenewals()
 		var optedOut types.UID
 		if p.optOutOn != "" {
@@ -209,11 +214,7 @@ func (w *world) addOptedOutPod(node string) types.UID {
 func (p pairedHistory) strike(c *causes, now time.Duration) {
 	clear(c.faulty)
 	for _, i := range p.incidents {
-		f, ofNode := nodeFaults[i.fault]
-		if !ofNode {
-			f = sideFaults[i.fault]
-		}
-
+		f, ofNode := i.effect()
 		switch now {
 		case i.at:
 			c.logf("FAULT %s: %s, at second %d", i.node, i.fault, now/time.Second)
@@ -241,11 +242,14 @@ func (p pairedHistory) compare(t *testing.T) (with, alone uptime) {
 			t.Errorf("from second %d to %d, pod %s works with Kubernetes alone, and not with ha-sidecar", losses[0], slices.Max(losses)+seconds(oneMove), pod)
 		}
 	}
+	if rejected, _ := with.judgeDestroyed(alone); len(rejected) > 0 {
+		t.Errorf("%v lose their Job or their volume on a node that has not failed, and not with Kubernetes alone", rejected)
+	}
 	if alone.keptItsPod && !with.keptItsPod {
 		t.Error("the pod that has opted out is deleted, and Kubernetes alone keeps it")
 	}
 	if p.checkPager(t, with); t.Failed() {
-		t.Logf("the history is %v with %+v, %+v, %v, overridePDB %v\n%s", p.incidents, p.protection, p.cluster, p.traits, p.overridesBudgets, with.trace)
+		t.Logf("the history is %v with %+v, %+v, %+v, %v, overridePDB %v, staysOff %v\n%s", p.incidents, p.protection, p.cluster, p.fragile, p.traits, p.overridesBudgets, p.staysOff, with.trace)
 	}
 	return with, alone
 }

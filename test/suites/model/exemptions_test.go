@@ -19,9 +19,14 @@ import (
 // exemption names a reason for which a pod may be down for longer than with Kubernetes alone.
 type exemption string
 
-const lowerOrdinalIsDown exemption = "lowerOrdinalIsDown"
+const (
+	// lowerOrdinalIsDown depends on the exemptions of other pods.
+	lowerOrdinalIsDown exemption = "lowerOrdinalIsDown"
+	// endsWithItsPod is for a Job or an ephemeral volume whose pod leaves a failed node. It excuses no downtime.
+	endsWithItsPod exemption = "jobOrVolumeEndsWithItsPod"
+)
 
-// directExemptions are all but lowerOrdinalIsDown, which depends on the exemptions of other pods.
+// directExemptions are the other ones.
 var directExemptions = []struct {
 	name    exemption
 	applies func(c *causes, workload string) bool
@@ -33,13 +38,14 @@ var directExemptions = []struct {
 	{"deletedNodeHasReturned", (*causes).isOnRecreatedNode},
 	{"operatorsNodeFails", (*causes).awaitsOperator},
 	{"newNodeStartsNoPod", (*causes).isOnNodeThatStartsNoPod},
+	{"newMountFailsOrIsSlow", (*causes).awaitsMount},
 	{"podToleratesTheHold", (*causes).hasReturnedToFencedNode},
 }
 
 // causes knows what a history has done to its world so far.
 type causes struct {
 	*world
-	// faulty has the nodes for which one of nodeFaults lasts, and deleted those whose Node the history has deleted.
+	// faulty has the nodes for which a failure of the history lasts, and deleted those whose Node the history has deleted.
 	faulty, deleted sets.Set[string]
 	// staysOff is powerOn: false.
 	staysOff bool
@@ -89,10 +95,16 @@ func (c *causes) noteStrikes() {
 		// A fence that has begun may still land after the node is back.
 		attachment := c.attachments[name]
 		isBeingDetached := attachment != nil && attachment.DeletionTimestamp != nil
-		if c.wasStruck(name) && c.runsWell(name) && !isBeingDetached && time.Since(c.struckAt[name]) > fenceEndsWithin {
+		if c.wasStruck(name) && c.hasOutlastedFailure(name) && !isBeingDetached && time.Since(c.struckAt[name]) > fenceEndsWithin {
 			delete(c.struckAt, name)
 		}
 	}
+}
+
+// hasOutlastedFailure reports whether a workload runs, or its pod only waits to mount again after a reboot.
+func (c *causes) hasOutlastedFailure(workload string) bool {
+	remounts := c.isMounting(workload) && c.podOf(workload).Status.Phase == v1.PodRunning
+	return remounts || c.runsWell(workload)
 }
 
 func (c *causes) wasStruck(workload string) bool { return !c.struckAt[workload].IsZero() }
@@ -221,6 +233,22 @@ func (c *causes) awaitsOperator(workload string) bool {
 func (c *causes) isOnNodeThatStartsNoPod(workload string) bool {
 	node := c.pendingOn(workload)
 	return node != "" && c.machine(node).mute
+}
+
+// awaitsMount lasts until an attempt of the kubelet succeeds. Only the history makes a mount fail or take time.
+func (c *causes) awaitsMount(workload string) bool {
+	return c.pendingOn(workload) != "" && c.isMounting(workload)
+}
+
+// isMounting reports whether a kubelet is trying to mount the volume of a workload's pod.
+func (w *world) isMounting(workload string) bool {
+	pod := w.podOf(workload)
+	if pod == nil || pod.Spec.NodeName == "" {
+		return false
+	}
+
+	mt := w.machine(pod.Spec.NodeName).mounts[workload]
+	return mt != nil && mt.wanted
 }
 
 func (c *causes) hasReturnedToFencedNode(workload string) bool {

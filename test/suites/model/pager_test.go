@@ -20,6 +20,8 @@ const (
 	longOutage = 10 * time.Minute
 	// longOutagePagesWithin adds the time in which a failure shows, and a scrape.
 	longOutagePagesWithin = longOutage + visibleWithin + scrapeEvery
+	// mountPagesAfter is how long a kubelet may try to mount a volume without a page.
+	mountPagesAfter = 5 * time.Minute
 	// firstTrialAfter is the cooldown of the circuit breaker.
 	firstTrialAfter = 5 * time.Minute
 	// rescuedWithin is the longest outage that counts as a failover which has worked.
@@ -216,11 +218,25 @@ func (u uptime) allowForLimits(g gap, after time.Duration) time.Duration {
 	return after
 }
 
+// allowForMount extends the time after which a page is due, if a kubelet is then trying to mount the pod's volume.
+func (u uptime) allowForMount(g gap, after time.Duration) time.Duration {
+	mounting := u.mounting[g.pod]
+	began := g.from + seconds(after)
+	if began >= g.to || !mounting[began] {
+		return after
+	}
+
+	for began > g.from && mounting[began-1] {
+		began--
+	}
+	return max(after, time.Duration(began-g.from)*time.Second+mountPagesAfter+scrapeEvery)
+}
+
 func (p pairedHistory) checkPager(t *testing.T, u uptime) {
 	t.Helper()
 	gaps := u.gaps()
 	for _, g := range gaps {
-		after := u.allowForLimits(g, p.pageDueAfter(g))
+		after := u.allowForMount(g, u.allowForLimits(g, p.pageDueAfter(g)))
 		late := u.missesPage(g, after) && p.needsPerson(t, g, g.from+seconds(after))
 		if late || u.missesPage(g, longOutagePagesWithin) {
 			t.Errorf("pod %s is down from second %d to %d, and the pager fires at %v", g.pod, g.from, g.to, u.pagedAt)

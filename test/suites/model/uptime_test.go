@@ -2,6 +2,7 @@ package model
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -21,6 +22,11 @@ type uptime struct {
 	writes, runs map[string][]bool
 	exemptions   map[string][]exemption
 	uids         map[string][]types.UID
+	// mounting is true while a kubelet tries to mount the volume.
+	mounting map[string][]bool
+	// destroyed has the workloads whose Job has failed, or whose ephemeral volume was deleted. The value is true if
+	// their node had failed before.
+	destroyed map[string]bool
 	// keptItsPod is true if optedOutPod was never deleted.
 	keptItsPod bool
 	// pagedAt has the seconds of the scrapes at which the pager fired, and breakerOpenAt those with an open breaker.
@@ -29,7 +35,10 @@ type uptime struct {
 }
 
 func newUptime() uptime {
-	return uptime{writes: map[string][]bool{}, runs: map[string][]bool{}, exemptions: map[string][]exemption{}, uids: map[string][]types.UID{}}
+	return uptime{
+		writes: map[string][]bool{}, runs: map[string][]bool{}, exemptions: map[string][]exemption{},
+		uids: map[string][]types.UID{}, mounting: map[string][]bool{}, destroyed: map[string]bool{},
+	}
 }
 
 func (u *uptime) observe(c *causes) {
@@ -37,12 +46,24 @@ func (u *uptime) observe(c *causes) {
 
 	for _, template := range c.allWorkloads() {
 		name := template.Name
-		writes := slices.ContainsFunc(c.writersOf(name), func(m *machine) bool { return !m.broken.Has(name) })
-
-		u.writes[name] = append(u.writes[name], writes)
-		u.runs[name] = append(u.runs[name], c.runsWell(name))
-		u.exemptions[name] = append(u.exemptions[name], c.exemptionOf(name))
+		u.runs[name] = append(u.runs[name], c.runsWell(name) || !c.shouldRun(name))
+		u.mounting[name] = append(u.mounting[name], c.isMounting(name))
 		u.uids[name] = append(u.uids[name], cmp.Or(c.podOf(name), &v1.Pod{}).UID)
+
+		// A Job has no successor, so it is judged by whether it fails.
+		if runsToCompletion(template) {
+			continue
+		}
+
+		writes := slices.ContainsFunc(c.writersOf(name), func(m *machine) bool { return !m.broken.Has(name) })
+		u.writes[name] = append(u.writes[name], writes)
+		u.exemptions[name] = append(u.exemptions[name], c.exemptionOf(name))
+	}
+
+	for _, name := range slices.Concat(c.failedJobs, c.deletedVolumes) {
+		if _, known := u.destroyed[name]; !known {
+			u.destroyed[name] = c.wasStruck(name)
+		}
 	}
 }
 
@@ -64,7 +85,7 @@ func countFalse(byWorkload map[string][]bool) (n int) {
 // a working second nor an exemption with ha-sidecar. It also returns the exemptions that have excused such a time.
 func (u uptime) judge(alone uptime, pod string) (losses []int, used sets.Set[exemption]) {
 	used = sets.New[exemption]()
-	for from := range len(alone.runs[pod]) - seconds(oneMove) {
+	for from := range len(alone.writes[pod]) - seconds(oneMove) {
 		to := from + seconds(oneMove)
 		isWorse := func(with, without []bool) bool {
 			return !slices.Contains(with[from:to], true) && !slices.Contains(without[from:to], false)
@@ -87,6 +108,22 @@ func (u uptime) judge(alone uptime, pod string) (losses []int, used sets.Set[exe
 	return losses, used
 }
 
+// judgeDestroyed returns the workloads that lose their Job or their ephemeral volume only with ha-sidecar.
+func (u uptime) judgeDestroyed(alone uptime) (rejected, excused []string) {
+	for _, name := range slices.Sorted(maps.Keys(u.destroyed)) {
+		if _, alsoAlone := alone.destroyed[name]; alsoAlone {
+			continue
+		}
+
+		if nodeHadFailed := u.destroyed[name]; nodeHadFailed {
+			excused = append(excused, name)
+		} else {
+			rejected = append(rejected, name)
+		}
+	}
+	return rejected, excused
+}
+
 // addComparison adds the downtimes of a history to the totals, and counts the history for each exemption that it needed.
 func addComparison(totals map[string]int, with, alone uptime) {
 	totals["pairedHistories"]++
@@ -96,7 +133,10 @@ func addComparison(totals map[string]int, with, alone uptime) {
 	totals["secondsDownOrCutOffAlone"] += countFalse(alone.runs)
 
 	needed := sets.New[exemption]()
-	for pod := range with.runs {
+	if _, excused := with.judgeDestroyed(alone); len(excused) > 0 {
+		needed.Insert(endsWithItsPod)
+	}
+	for pod := range with.writes {
 		_, used := with.judge(alone, pod)
 		needed = needed.Union(used)
 	}
@@ -111,7 +151,7 @@ func (e exemption) total() string { return "exemption/" + string(e) }
 
 // newExemptionTotals has a zero for each exemption, so that one that is never used is printed too.
 func newExemptionTotals() map[string]int {
-	totals := map[string]int{lowerOrdinalIsDown.total(): 0}
+	totals := map[string]int{lowerOrdinalIsDown.total(): 0, endsWithItsPod.total(): 0}
 	for _, e := range directExemptions {
 		totals[e.name.total()] = 0
 	}
