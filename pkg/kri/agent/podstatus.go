@@ -144,7 +144,9 @@ func fillContainer(in statusInput, c *v1.Container, st *v1.ContainerStatus, wait
 		}
 		st.State.Terminated = terminated(seen)
 	}
-	if in.stopped && seen != nil {
+	// A kubelet does not try to restart a container before the pod has a sandbox, so it stays terminated.
+	staysTerminated := in.stopped || in.seen.NeedsSandbox
+	if staysTerminated && seen != nil {
 		return
 	}
 	reason := v1.ContainerStateWaiting{Reason: waiting}
@@ -176,10 +178,8 @@ func terminated(seen *container.Status) *v1.ContainerStateTerminated {
 // podConditions returns our conditions; others are left to their writers.
 func podConditions(in statusInput, status *v1.PodStatus, isInitialized bool) []v1.PodCondition {
 	ready := status.Phase == v1.PodRunning
-	started := status.Phase == v1.PodPending && slices.ContainsFunc(status.InitContainerStatuses, func(s v1.ContainerStatus) bool { return s.ContainerID != "" })
 	for i := range status.ContainerStatuses {
 		ready = ready && status.ContainerStatuses[i].Ready
-		started = started || status.ContainerStatuses[i].State.Running != nil
 	}
 	reason := ""
 	switch {
@@ -189,10 +189,28 @@ func podConditions(in statusInput, status *v1.PodStatus, isInitialized bool) []v
 		reason = "ContainersNotReady"
 	}
 	return []v1.PodCondition{
-		condition(in, v1.PodReadyToStartContainers, started || status.Phase == v1.PodRunning, ""),
+		condition(in, v1.PodReadyToStartContainers, hasSandbox(in.seen, status), ""),
 		condition(in, v1.PodInitialized, isInitialized, ""),
 		condition(in, v1.ContainersReady, ready, reason),
 		condition(in, v1.PodReady, ready && !in.gated, cmp.Or(reason, "ReadinessGatesNotReady")),
+	}
+}
+
+// hasSandbox reports whether a kubelet would have a ready sandbox for the pod. A sandbox outlives a container that
+// crashes, but not a reboot, although the phase stays Running in both cases.
+func hasSandbox(seen *container.PodStatus, status *v1.PodStatus) bool {
+	runs := func(s v1.ContainerStatus) bool { return s.State.Running != nil }
+	wasCreated := func(s v1.ContainerStatus) bool { return s.ContainerID != "" }
+
+	switch {
+	case slices.ContainsFunc(status.ContainerStatuses, runs):
+		return true
+	case seen.NeedsSandbox:
+		return false
+	case status.Phase == v1.PodPending:
+		return slices.ContainsFunc(status.InitContainerStatuses, wasCreated)
+	default:
+		return status.Phase == v1.PodRunning
 	}
 }
 

@@ -254,3 +254,24 @@ func TestPodStatusProperties(t *testing.T) {
 		}
 	})
 }
+
+func TestPodThatCannotMountAfterARebootIsRunningWithoutASandbox(t *testing.T) {
+	rebooted := seen("i0", "exit0", "c0", "exit137")
+	rebooted.NeedsSandbox = true
+
+	status := podStatus(statusInput{
+		pod: specPod(v1.RestartPolicyAlways, 1, 1), seen: rebooted, reason: reasons("c0", container.ErrFailedMount, "no volume"), now: t0,
+	})
+
+	if status.Phase != v1.PodRunning {
+		t.Errorf("the phase is %s, want Running", status.Phase)
+	}
+	if state := status.ContainerStatuses[0].State; state.Terminated == nil {
+		t.Errorf("the container is not terminated: %+v", state)
+	}
+	for kind, want := range map[v1.PodConditionType]bool{v1.PodReadyToStartContainers: false, v1.PodInitialized: true, v1.PodReady: false} {
+		if got := conditionTrue(&status, kind); got != want {
+			t.Errorf("%s is %v, want %v", kind, got, want)
+		}
+	}
+}

@@ -66,6 +66,9 @@ type PodStatus struct {
 	Namespace         string
 	IPs               []string
 	ContainerStatuses []*Status
+	// NeedsSandbox is true until the pod's volumes have been mounted in this boot of the node. Its containers, if it
+	// has any, are then those of an earlier boot.
+	NeedsSandbox bool
 }
 
 // FindContainerStatus returns the status of the named container, nil if the

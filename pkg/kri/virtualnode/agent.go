@@ -156,6 +156,7 @@ func (a *Agent) boot() error {
 	}
 	id, err := bootID(a.cfg.RootDir, a.cfg.BootID, a.runtime.Alive() > 0 || len(a.mounts.Users()) > 0)
 	a.nodeProvider.boot(id)
+	a.podProvider.bootID = id
 	return err
 }
 

@@ -97,6 +97,9 @@ func (p *podProvider) remove(uid types.UID) error {
 	if err := os.RemoveAll(filepath.Join(dir, "containers")); err != nil {
 		return fmt.Errorf("removing containers: %w", err)
 	}
+	if err := os.Remove(p.sandboxPath(uid)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("removing the record of the pod's sandbox: %w", err)
+	}
 	if err := os.Remove(filepath.Join(dir, podFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("removing the pod's record: %w", err)
 	}

@@ -35,6 +35,8 @@ type podProvider struct {
 	readiness *readiness
 	// adopted is called by Start once it is known what an earlier process left.
 	adopted func() error
+	// bootID is set by adopted, before any pod is synced.
+	bootID string
 
 	mu   sync.Mutex
 	pods map[types.UID]*v1.Pod // those synced, and those found on disk
@@ -124,6 +126,7 @@ func (p *podProvider) RefreshPodStatus(pod *v1.Pod, status *v1.PodStatus) {
 // GetPodStatus returns the state of the pod's containers.
 func (p *podProvider) GetPodStatus(_ context.Context, pod *v1.Pod) (*container.PodStatus, error) {
 	out := &container.PodStatus{ID: pod.UID, Name: pod.Name, Namespace: pod.Namespace, IPs: []string{p.podIP(pod)}}
+	out.NeedsSandbox = !p.hasSandbox(pod.UID)
 	for _, rec := range p.runtime.Records(pod.UID) {
 		st := containerStatus(rec)
 		st.NotReady = !rec.Exited && !p.readiness.ready(pod, rec)

@@ -28,6 +28,10 @@ func (p *podProvider) SyncPod(ctx context.Context, pod *v1.Pod, status *containe
 	if ctx.Err() != nil {
 		return ctx.Err() // Cancellation is not a failure of the pod.
 	}
+	if err == nil {
+		err = p.recordSandbox(pod.UID)
+	}
+
 	after := time.Duration(0)
 	for _, c := range plan.Start {
 		r := container.NewSyncResult(container.StartContainer, c.Name)
