@@ -31,6 +31,7 @@ type Requests struct {
 type Request struct {
 	Stage     string `json:"stage"`
 	Verb      string `json:"verb"`
+	URI       string `json:"requestURI"`
 	UserAgent string `json:"userAgent"`
 	ObjectRef *struct {
 		Resource, Subresource, Name string

@@ -39,6 +39,7 @@ type auditLog map[string][]request
 type auditEvent struct {
 	Stage string `json:"stage"`
 	Verb  string `json:"verb"`
+	URI   string `json:"requestURI"`
 	User  struct {
 		Username string `json:"username"`
 	} `json:"user"`
@@ -98,6 +99,10 @@ func (e *auditEvent) key() string {
 	if e.Stage != "ResponseComplete" || e.ObjectRef == nil || e.ResponseStatus == nil || e.ResponseStatus.Code/100 != 2 {
 		return ""
 	}
+	if request := (rig.Request{Verb: e.Verb, URI: e.URI}); !request.IsWrite() {
+		return ""
+	}
+
 	action := e.Verb + " " + e.ObjectRef.Resource + "/" + e.ObjectRef.Subresource + " "
 	switch action {
 	case podStatus, podEviction, podDelete, nodeStatus, nodeSpec, attachmentStatus:

@@ -142,6 +142,8 @@ func TestReadAudit(t *testing.T) {
 		line(node, "patch pods status b", 200, 10, 40),
 		line(node, "patch pods status b", 409, 20, 21),
 		line(node, "get pods - b", 200, 20, 21),
+		`{"stage":"ResponseComplete","verb":"patch","requestURI":"/api/v1/nodes/a?dryRun=All",`+
+			`"objectRef":{"resource":"nodes","name":"a"},"responseStatus":{"code":200}}`,
 		`{"stage":"ResponseStarted","verb":"patch"}`,
 		`{"stage":"ResponseComplete","verb":"get","responseStatus":{"code":200}}`,
 	)

@@ -22,6 +22,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/report"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/stats"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/usage"
 )
 
@@ -323,7 +324,8 @@ func (c *cluster) failNode(ctx context.Context, i int) (decidedAfter time.Durati
 		}
 		requests, err := c.requests(ours.name, reported)
 		for _, q := range requests {
-			if q.Verb != "get" && q.ObjectRef != nil && q.ObjectRef.Resource == "nodes" && q.ObjectRef.Name == node.Name {
+			isWrite := rig.Request{Verb: q.Verb, URI: q.URI}.IsWrite()
+			if isWrite && q.ObjectRef != nil && q.ObjectRef.Resource == "nodes" && q.ObjectRef.Name == node.Name {
 				decidedAfter = q.Received.Sub(reported)
 				return true, nil
 			}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 	"path"
 	"slices"
@@ -31,6 +32,22 @@ type Request struct {
 	Code int
 	// NamespaceTerminating means that the request was to create an object in a namespace that is being deleted.
 	NamespaceTerminating bool
+}
+
+// IsDryRun reports whether the request only asks what admission would answer. It misses the dry run of a deletion or
+// an eviction, whose options are in the body, which the audit log does not have.
+func (q Request) IsDryRun() bool {
+	uri, err := url.ParseRequestURI(q.URI)
+	return err == nil && uri.Query().Has("dryRun")
+}
+
+// IsWrite reports whether the request tries to change an object. Dry runs and access reviews have the verbs of writes,
+// but change nothing.
+func (q Request) IsWrite() bool {
+	if q.IsDryRun() || q.Resource == "selfsubjectaccessreviews" {
+		return false
+	}
+	return !slices.Contains([]string{"get", "list", "watch"}, q.Verb)
 }
 
 // isUnauthenticated is true if the client disconnected during authentication, as a killed process does, or its pod was

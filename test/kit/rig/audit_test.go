@@ -27,6 +27,25 @@ func TestParseAudit(t *testing.T) {
 	}
 }
 
+func TestOnlyRequestsThatCanChangeAnObjectAreWrites(t *testing.T) {
+	for name, c := range map[string]struct {
+		request Request
+		want    bool
+	}{
+		"a hold":              {Request{Verb: "patch", URI: "/api/v1/nodes/a?timeout=10s"}, true},
+		"a refused hold":      {Request{Verb: "patch", URI: "/api/v1/nodes/a", Code: 409}, true},
+		"an eviction":         {Request{Verb: "create", URI: "/api/v1/namespaces/a/pods/b/eviction"}, true},
+		"the word in a value": {Request{Verb: "patch", URI: "/api/v1/nodes/a?fieldManager=dryRun"}, true},
+		"a dry run of a hold": {Request{Verb: "patch", URI: "/api/v1/nodes/a?dryRun=All&timeout=10s"}, false},
+		"an access review":    {Request{Verb: "create", Resource: "selfsubjectaccessreviews"}, false},
+		"a watch":             {Request{Verb: "watch", URI: "/api/v1/nodes?watch=true"}, false},
+	} {
+		if got := c.request.IsWrite(); got != c.want {
+			t.Errorf("IsWrite() of %s = %v, want %v", name, got, c.want)
+		}
+	}
+}
+
 func TestCheckRequests(t *testing.T) {
 	for name, c := range map[string]struct {
 		request Request

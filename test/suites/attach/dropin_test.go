@@ -63,9 +63,7 @@ func TestDropIn_TakesOverFromExternalAttacher(t *testing.T) {
 		w.awaitHits(ctx, t, id, 1)
 	}
 	for _, q := range w.requestsSince(t, began) {
-		// An access review has the verb create, but only asks.
-		reads := q.Verb == "get" || q.Verb == "list" || q.Resource == "selfsubjectaccessreviews"
-		if !reads && q.Resource != "leases" {
+		if q.IsWrite() && q.Resource != "leases" {
 			t.Errorf("ours asked %s %s while the other one leads", q.Verb, q.URI)
 		}
 	}

@@ -181,7 +181,7 @@ func (w *world) writes(t *testing.T, resource, name string) (all []call) {
 	requests, err := w.Requests()
 	rig.Must(t, err)
 	for _, q := range requests {
-		if q.Resource == resource && q.Name == name && q.Verb != "get" {
+		if q.Resource == resource && q.Name == name && q.IsWrite() {
 			t.Logf("%s %s %s %s: %d", q.Begun.Format(time.StampMicro), q.Verb, name, q.Subresource, q.Code)
 			c := call{Method: q.Verb, Began: q.Begun, Ended: q.Ended}
 			if q.Code >= 300 {

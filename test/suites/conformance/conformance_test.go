@@ -125,7 +125,7 @@ func checkRequests(t *testing.T, world *rig.Rig) {
 	rig.Must(t, err)
 	for _, q := range requests {
 		// A hold is a write to a Node, and a move evicts or deletes a pod.
-		if (q.Resource == "pods" || q.Resource == "nodes") && !slices.Contains([]string{"get", "list", "watch"}, q.Verb) {
+		if q.IsWrite() && slices.Contains([]string{"pods", "nodes"}, q.Resource) {
 			t.Errorf("ha-sidecar moved a pod or held a node: %s %s at %s", q.Verb, q.URI, q.Begun.Format(time.TimeOnly))
 		}
 	}

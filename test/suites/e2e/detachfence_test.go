@@ -99,7 +99,7 @@ func (db *database) wantProbeDenied(attachment string) {
 	requests, err := db.Requests()
 	rig.Must(db.t, err)
 	if !slices.ContainsFunc(requests, func(q rig.Request) bool {
-		return q.Name == attachment && strings.Contains(q.URI, "dryRun") && q.Code == http.StatusUnprocessableEntity
+		return q.Name == attachment && q.IsDryRun() && q.Code == http.StatusUnprocessableEntity
 	}) {
 		db.t.Error("the policy has denied no probe")
 	}
