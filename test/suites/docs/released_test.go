@@ -10,14 +10,33 @@ import (
 // releasedLinks has, by page, the anchors that the messages, charts and recipes of a released commit show to a user.
 // Add those of each new release.
 var releasedLinks = map[string][]string{
-	"guide.md": nil,
+	"concepts/limits.md":              {"a-lost-rack"},
+	"concepts/pods-that-stay.md":      {"shared-disks"},
+	"guide.md":                        nil,
+	"reference/permissions.md":        nil,
+	"reference/values.md":             nil,
+	"setup/ceph.md":                   nil,
+	"setup/choose-a-fence.md":         {"which-drivers-fence"},
+	"setup/fence-test.md":             {"after-an-interrupted-test", "if-the-node-cannot-unmount"},
+	"setup/node-monitor.md":           nil,
+	"setup/power-fence.md":            {"nodehealthcheck"},
+	"setup/power/aws.md":              nil,
+	"setup/power/other-clouds.md":     {"openstack"},
+	"setup/power/outlet.md":           nil,
+	"setup/self-node-remediation.md":  nil,
+	"sidecar/ceph.md":                 nil,
+	"sidecar/inject.md":               nil,
+	"sidecar/install.md":              nil,
+	"sidecar/provisioning.md":         nil,
+	"sidecar/recipes.md":              nil,
+	"sidecar/resize-and-snapshots.md": nil,
 	"troubleshooting.md": {
 		"hasidecarattachstuck", "hasidecarbreakeropen", "hasidecardriverdisconnected", "hasidecarfailurenotcovered",
 		"hasidecarhealthsweepsfail", "hasidecarmachinenotback", "hasidecarmachineswitchedoff", "hasidecarmoverefused",
 		"hasidecarnoleader", "hasidecarnostandby", "hasidecarnodeheld", "hasidecarnodeprovisionerdown",
-		"hasidecarnodesunmonitored", "hasidecarnotenforcing", "hasidecarpanics", "hasidecarpoddown",
+		"hasidecarnodesunmonitored", "hasidecarnotenforcing", "hasidecarpanics", "hasidecarpoddown", "hasidecarpodmoved",
 		"hasidecarpodsunprotected", "hasidecarpowerdeviceunusable", "hasidecarpowerfencingstopped", "hasidecarprovisioningstuck",
-		"hasidecarsetupproblem", "hasidecarvolumefailing", "hasidecarwaitoverdue",
+		"hasidecarsetupproblem", "hasidecarvolumefailing", "hasidecarwaitoverdue", "set-up-the-alerts",
 	},
 }
 
