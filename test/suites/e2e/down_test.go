@@ -18,8 +18,7 @@ import (
 
 func TestPodThatCannotStartIsDownWithAndWithoutALeader(t *testing.T) {
 	t.Parallel()
-	// With the suite's short timers, the pod that cannot mount would be moved before it counts as down.
-	values := append(enforceValues(longLeases...), "health.confirmAfter=10m")
+	values := enforceValues(longLeases...)
 	w := ownWorld(t, rig.Config{Nodes: 2, Replicas: 1, Health: "none", FeatureGates: "CSIVolumeHealth=false", Values: values, SidecarArgs: quickArgs})
 	ctx := rig.Context(t, 3*testTimeout)
 	unattached := w.startStuckDatabase(ctx, t, "unattached", "node-1", w.Driver, "ControllerPublishVolume")
@@ -29,7 +28,7 @@ func TestPodThatCannotStartIsDownWithAndWithoutALeader(t *testing.T) {
 		for _, o := range s.Down {
 			reasons = append(reasons, o.Reason)
 		}
-		return slices.Equal(slices.Sorted(slices.Values(reasons)), []string{"AwaitingAttach", "CannotStart"})
+		return slices.Equal(slices.Sorted(slices.Values(reasons)), []string{"AwaitingAttach", "MountFails"})
 	}
 	_, err := w.AwaitStatus(ctx, "both pods as down", hasBoth)
 	rig.Must(t, err)

@@ -3,7 +3,6 @@
 package real
 
 import (
-	"path/filepath"
 	"testing"
 
 	"google.golang.org/grpc/codes"
@@ -19,14 +18,13 @@ import (
 func TestWithoutFenceOrMonitor(t *testing.T) {
 	c := startCluster(t, rig.Config{
 		Health: "v1.13", NodeArgs: []string{"--volume-stats-agg-period=2s"},
-		NodeDriverArgs: []string{"--control=unix:///storage/$(NODE_NAME).sock"},
-		// A mount counts as failing after 6 times confirmAfter, and reportBeforeTheMount needs less time than that.
-		Values: []string{"failover.fence=none", "nodeMonitor.enabled=false", "health.confirmAfter=10s"},
+		NodeDriverArgs: []string{pluginControl},
+		Values:         []string{"failover.fence=none", "nodeMonitor.enabled=false", "health.confirmAfter=10s"},
 	})
 	c.run("a pod is evicted when the kubelet reports its volume", kubeletReportsVolume)
 	c.run("a pod is evicted when the kubelet reports the node's storage", kubeletReportsStorage)
 	c.run("a report from before the mount does not move the pod", reportBeforeTheMount)
-	c.run("a pod is evicted when its mount keeps failing", mountKeepsFailing)
+	c.run("a pod is evicted when its mount fails for longer than its mount timeout", mountKeepsFailing)
 	c.run("a pod leaves a dead node only once that is out of service", deadNodeWithoutFence)
 }
 
@@ -57,10 +55,8 @@ func reportBeforeTheMount(c cluster) {
 	w.awaitEvent(w.name, health.EventAbnormal, "from node "+home)
 
 	// The kubelet keeps its last answer while the driver gives none, as it does between two probes.
-	driver, err := simctl.Dial(filepath.Join(c.StateDir(), home+".sock"))
-	c.must(err)
-	defer driver.Close()
-	_, err = driver.Inject(c.ctx, simctl.Fault{Method: "NodeGetVolumeHealth", Code: codes.Unavailable})
+	driver := c.nodePlugin(home)
+	_, err := driver.Inject(c.ctx, simctl.Fault{Method: "NodeGetVolumeHealth", Code: codes.Unavailable})
 	c.must(err)
 	w.healPath()
 	_, err = c.AwaitRunning(c.ctx, w.pod.Name, "")
@@ -75,6 +71,9 @@ func reportBeforeTheMount(c cluster) {
 // The pod is in ContainerCreating on a node that has never had the volume.
 func mountKeepsFailing(c cluster) {
 	w := c.provision("creating", ext4)
+	w.setMountTimeoutOfClass()
+	c.startWorkingPod(w.pv.Spec.StorageClassName, spare)
+
 	w.failPath()
 	w.create()
 	w.awaitPodOn(home)

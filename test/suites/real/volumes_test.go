@@ -5,19 +5,15 @@ package real
 import (
 	"crypto/sha256"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
-	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/simctl"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"
 )
 
@@ -31,37 +27,6 @@ func TestFailingVolumes(t *testing.T) {
 	c.run("a Pending pod and a pod with a hostPath are evicted", evictionNeedsNoFence)
 	c.run("the write probe writes to a volume that is only published read-only", publishedReadOnly)
 	c.run("a pod leaves a stale mount of a driver without attachments", staleExport)
-}
-
-// Health has its default timers here. The volumes have never failed on their node, and both nodes stay Ready.
-func TestPodThatCannotMountRunsElsewhere(t *testing.T) {
-	c := startCluster(t, rig.Config{
-		NodeDriverArgs: []string{"--control=unix:///storage/$(NODE_NAME).sock"},
-		Values:         []string{"failover.fence=none", "nodeMonitor.enabled=false", "health.confirmAfter=10s", "health.interval=30s"},
-	})
-	all := c.startWorkloads("login", ext4, rawBlock)
-	driver, err := simctl.Dial(filepath.Join(c.StateDir(), home+".sock"))
-	c.must(err)
-	defer driver.Close()
-	for _, method := range []string{"NodeStageVolume", "NodePublishVolume"} {
-		_, err = driver.Inject(c.ctx, simctl.Fault{Method: method, Code: codes.Internal, Message: "the iSCSI login has failed"})
-		c.must(err)
-	}
-	var writers []*v1.Pod
-	for _, w := range all {
-		writers = append(writers, w.pod)
-		w.deletePod()
-	}
-	var restarted []time.Time
-	for _, w := range all {
-		w.awaitPodOn(home)
-		restarted = append(restarted, w.pod.CreationTimestamp.Time)
-	}
-	for i, w := range all {
-		w.awaitMoved(writers[i])
-		t.Logf("%s writes elsewhere %v after its restart", w.name, time.Since(restarted[i]).Round(time.Second))
-	}
-	c.awaitRelease()
 }
 
 // The virtual nodes imitate these paths.
@@ -165,9 +130,9 @@ func evictionNeedsNoFence(c cluster) {
 	}
 }
 
-// The server exports the volume anew, which the existing mount does not survive. This scenario must be the
-// cluster's last, because it changes the CSIDriver.
-func staleExport(c cluster) {
+// turnOffAttachments makes the driver one that needs no VolumeAttachments.
+func (c cluster) turnOffAttachments() {
+	c.t.Helper()
 	drivers := c.Client.StorageV1().CSIDrivers()
 	driver, err := drivers.Get(c.ctx, rig.Driver, metav1.GetOptions{})
 	c.must(err)
@@ -175,6 +140,12 @@ func staleExport(c cluster) {
 	driver.ObjectMeta, driver.Spec.AttachRequired = metav1.ObjectMeta{Name: rig.Driver}, new(false)
 	_, err = drivers.Create(c.ctx, driver, metav1.CreateOptions{})
 	c.must(err)
+}
+
+// The server exports the volume anew, which the existing mount does not survive. This scenario must be the
+// cluster's last, because it changes the CSIDriver.
+func staleExport(c cluster) {
+	c.turnOffAttachments()
 
 	w := c.startWorkloads("stale", usage{name: "export", export: true})[0]
 	if va := c.Attachment(w.pv.Name, home); va != nil {

@@ -125,20 +125,25 @@ func (c cluster) provision(prefix string, u usage) *workload {
 	return w
 }
 
-func (w *workload) create() {
-	w.t.Helper()
+// writerPod returns a pod that prefers a node, and runs writeScript on a claim.
+func writerPod(claim, node string) v1.PodSpec {
 	writer := container("writer", writeScript)
 	writer.VolumeMounts = []v1.VolumeMount{{Name: "data", MountPath: "/data"}}
 	writer.Env = []v1.EnvVar{
 		{Name: "FILE", Value: "/data/file"},
 		{Name: "POD_UID", ValueFrom: &v1.EnvVarSource{FieldRef: &v1.ObjectFieldSelector{FieldPath: "metadata.uid"}}},
 	}
-	pod := v1.PodSpec{
-		Affinity: rig.Prefer(home), AutomountServiceAccountToken: new(false), Containers: []v1.Container{writer},
+	return v1.PodSpec{
+		Affinity: rig.Prefer(node), AutomountServiceAccountToken: new(false), Containers: []v1.Container{writer},
 		Volumes: []v1.Volume{{Name: "data", VolumeSource: v1.VolumeSource{
-			PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: w.name},
+			PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: claim},
 		}}},
 	}
+}
+
+func (w *workload) create() {
+	w.t.Helper()
+	pod := writerPod(w.name, home)
 	if w.usage.change != nil {
 		w.usage.change(&pod)
 	}
@@ -179,11 +184,18 @@ func (w *workload) awaitNextPod() {
 	})
 }
 
-// log reads the writer's log from the node's disk, which also works while the node is cut off.
+// log reads the logs of the writer's runs from the node's disk, which also works while the node is cut off.
 func (w *workload) log() string {
 	pod := strings.Join([]string{w.pod.Namespace, w.pod.Name, string(w.pod.UID)}, "_")
-	content, _ := os.ReadFile(filepath.Join(w.Cluster.Dir(), "nodes", w.pod.Spec.NodeName, "var/log/pods", pod, "writer/0.log"))
-	return string(content)
+	runs, err := filepath.Glob(filepath.Join(w.Cluster.Dir(), "nodes", w.pod.Spec.NodeName, "var/log/pods", pod, "writer/*.log"))
+	w.must(err)
+
+	var log strings.Builder
+	for _, run := range runs {
+		content, _ := os.ReadFile(run) // the kubelet removes the logs of a deleted pod
+		log.Write(content)
+	}
+	return log.String()
 }
 
 // awaitLog waits until the writer logs the text once more.
