@@ -6,11 +6,12 @@ import (
 	"slices"
 	"strings"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -109,25 +110,21 @@ func (p *planner) checkMachines() {
 	}
 }
 
-// checkControlPlane goes by the role labels alone. The power fence has the whole rule, and status shows its result.
+// checkControlPlane names the nodes that the control plane needs even while all others work. It goes by the labels
+// alone, because the state of the components' pods is for status to show.
 func (p *planner) checkControlPlane() {
-	const minMembers = 3
-	members := p.nodesWithRole("etcd")
-	if len(members) == 0 {
-		members = p.nodesWithRole("control-plane", "controlplane", "master")
-	}
-	if len(members) > 0 && len(members) < minMembers {
-		p.unprotected = append(p.unprotected, named("Node", members)+": a control plane of fewer than three nodes may fail with one of them, and then nothing moves. Such a node is never switched off.")
-	}
-}
+	plane := controlplane.Find(p.nodes, nil, func(*v1.Node) bool { return true })
 
-func (p *planner) nodesWithRole(roles ...string) (names []string) {
+	var needed []string
 	for _, node := range p.nodes {
-		if slices.ContainsFunc(roles, func(role string) bool { return metav1.HasLabel(node.ObjectMeta, "node-role.kubernetes.io/"+role) }) {
-			names = append(names, node.Name)
+		if plane.WhyNeeded(node.Name) != "" {
+			needed = append(needed, node.Name)
 		}
 	}
-	return names
+
+	if len(needed) > 0 {
+		p.unprotected = append(p.unprotected, named("Node", needed)+": a control plane of fewer than three nodes may fail with one of them, and then nothing moves. Such a node is never switched off.")
+	}
 }
 
 func (p *planner) addProblems() {

@@ -35,7 +35,7 @@ func Find(nodes []*v1.Node, pods []*v1.Pod, isUp func(*v1.Node) bool) Roles {
 	var servers, etcd []*v1.Node
 	stacked := true
 	for _, node := range nodes {
-		serves := serverPods[node.Name] != nil || hasRole(node, "control-plane", "controlplane", "master")
+		serves := serverPods[node.Name] != nil || isLabelledAsServer(node)
 		if serves {
 			servers = append(servers, node)
 		}
@@ -62,6 +62,16 @@ func podsOfComponent(pods []*v1.Pod, component string) map[string]*v1.Pod {
 		}
 	}
 	return byNode
+}
+
+// isLabelledAsServer reports whether a node's labels show that it runs an API server.
+func isLabelledAsServer(node *v1.Node) bool {
+	// MicroK8s sets no standard label. k0s omits it on a node that has any other role, such as worker.
+	_, ofMicroK8s := node.Labels["node.kubernetes.io/microk8s-controlplane"]
+	ofK0s := node.Labels["node.k0sproject.io/role"] == "control-plane"
+	ofCanonical := node.Labels["k8sd.io/role"] == "control-plane"
+
+	return ofMicroK8s || ofK0s || ofCanonical || hasRole(node, "control-plane", "controlplane", "master")
 }
 
 func hasRole(node *v1.Node, roles ...string) bool {

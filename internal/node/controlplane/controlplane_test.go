@@ -54,6 +54,32 @@ func TestEachRoleOfTheControlPlaneCountsApart(t *testing.T) {
 	}
 }
 
+func TestMembersAreFoundByTheLabelsOfEachDistribution(t *testing.T) {
+	for label, isMember := range map[string]bool{
+		"node.kubernetes.io/microk8s-controlplane=microk8s-controlplane": true,
+		"node.kubernetes.io/microk8s-worker=microk8s-worker":             false,
+		"node.k0sproject.io/role=control-plane":                          true,
+		"k8sd.io/role=control-plane":                                     true,
+		"k8sd.io/role=worker":                                            false,
+		"node-role.kubernetes.io/controlplane=true":                      true, // RKE
+		"node-role.kubernetes.io/etcd=true":                              true, // RKE, RKE2 and k3s
+		"node-role.kubernetes.io/control-plane=":                         true, // kubeadm and Talos
+	} {
+		key, value, _ := strings.Cut(label, "=")
+		var nodes []*v1.Node
+		for _, name := range []string{"n0", "n1", "off"} {
+			nodes = append(nodes, &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{key: value}}})
+		}
+		isUp := func(node *v1.Node) bool { return node.Name != "off" }
+
+		for situation, cluster := range map[string][]*v1.Node{"the only node": nodes[:1], "one of three is off": nodes} {
+			if why := Find(cluster, nil, isUp).WhyNeeded("n0"); (why != "") != isMember {
+				t.Errorf("%s, %s: obstacle %q", label, situation, why)
+			}
+		}
+	}
+}
+
 func cachedStaticPod(component, node string, ready v1.ConditionStatus) *v1.Pod {
 	pod := &v1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: component + "-" + node, Labels: map[string]string{"component": component}},
