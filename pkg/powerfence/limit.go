@@ -33,18 +33,27 @@ func (c *Controller) isBackFromFence(node *v1.Node) bool {
 }
 
 // findSeriesObstacle keeps a cause that no reboot cures, such as expiring certificates, from taking one machine after
-// another. For a machine whose kubelet still answers, or that has no pod left to move, the limit includes that machine
-// and each one that was switched off and is not back. In the first case it includes all others whose kubelets answer.
+// another. For a machine that shows signs of life, or that has no pod left to move, the limit includes that machine
+// and each one that was switched off and is not back. In the first case it includes all others that show life.
 func (c *Controller) findSeriesObstacle(node *v1.Node, count budget.Count) string {
 	if c.hasSentOff(node.Name) {
 		return "" // a repeated call takes no further machine
 	}
-	alive, isEmpty := c.cfg.Evidence.Evidence().Alive, c.cfg.IsParked(node.Name)
-	if !isEmpty && !alive[node.Name].KubeletAnswers {
+
+	// A port that refuses counts too: the kubelet has exited, and its pods still run.
+	alive := c.cfg.Evidence.Evidence().Alive
+	showsLife := func(name string) bool {
+		_, found := alive[name]
+		return found
+	}
+
+	isEmpty := c.cfg.IsParked(node.Name)
+	if !isEmpty && !showsLife(node.Name) {
 		return ""
 	}
+
 	return c.limit.CheckSeries(count.Including(func(name string) bool {
-		hasSameFault := !isEmpty && alive[name].KubeletAnswers
+		hasSameFault := !isEmpty && showsLife(name)
 		return name == node.Name || hasSameFault || c.hasSentOff(name)
 	}))
 }

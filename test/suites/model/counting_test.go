@@ -121,6 +121,25 @@ func TestCertificatesThatExpireInTurnTakeOneMachine(t *testing.T) {
 	}
 }
 
+func TestKubeletsThatExitInTurnTakeOneMachine(t *testing.T) {
+	for _, apart := range []time.Duration{3 * time.Minute, 7 * time.Minute} {
+		t.Run(apart.String(), func(t *testing.T) {
+			play(t, setup{nodes: 9, defaultLimit: true, fixedPlacement: true}, func(w *world) {
+				for _, node := range []string{"n1", "n2", "n3"} {
+					w.each(func(m *machine) {
+						stopKubelet(m)
+						m.bootTime = 24 * time.Hour
+					}, node)
+					w.run(apart)
+				}
+
+				w.run(8 * time.Minute)
+				w.wantSwitched("off n1", "on n1")
+			})
+		})
+	}
+}
+
 func TestRebootsThatAreDueTogetherKeepTheLimit(t *testing.T) {
 	play(t, setup{nodes: 9, defaultLimit: true, detachFence: true, fixedPlacement: true, lag: map[string]time.Duration{"nodes": 2 * time.Second}}, func(w *world) {
 		w.testPower("n8", true)
@@ -143,6 +162,9 @@ func TestCauseThatTakesOneNodeAfterAnotherStopsAtTheMajority(t *testing.T) {
 			play(t, s, func(w *world) {
 				for _, node := range []string{"n1", "n2", "n3"} {
 					w.each(func(m *machine) { loseCredentials(m); stopKubelet(m) }, node)
+					if !s.noPower {
+						w.each(hangKubelet, node) // a sign of life would end the series after the first machine
+					}
 					w.run(3 * time.Minute)
 				}
 				w.run(6 * time.Minute)
