@@ -112,7 +112,7 @@ func New(cfg Config) (*Controller, error) {
 	c.waits.byNode, c.readings.byNode = map[string]status.Wait{}, map[string]reading{}
 	c.reports.byTarget, c.deleted.byName = map[string]agentspec.Report{}, map[string]deletedNode{}
 	c.reports.lockedSince = map[string]time.Time{}
-	c.logins.clock, c.logins.byCredential = cfg.Clock, map[string]*login{}
+	c.logins = logins{clock: cfg.Clock, isLeader: c.cfg.IsLeader, byCredential: map[string]*login{}}
 	c.quotas.paidAt, c.quotas.nextRuns = map[string]time.Time{}, map[job]nextRun{}
 	if cfg.HasFailedEarlier == nil {
 		c.cfg.HasFailedEarlier = c.hasSentOff

@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
@@ -16,22 +17,24 @@ const (
 	refusedPause = 4 * time.Minute
 	// slipPause follows a single refusal, which may be a slip of the platform in the middle of a fence.
 	slipPause = 10 * time.Second
-	// firstLoginWait bounds the wait for a credential's first call, which may hang on a dead host.
+	// firstLoginWait is how long a call that goes alone holds up the next one. It may hang on a dead host.
 	firstLoginWait = 5 * time.Second
 )
 
 // logins keeps a wrong password from locking an account that many nodes, and perhaps the CSI driver, share.
 type logins struct {
-	clock clock.Clock
+	clock    clock.Clock
+	isLeader func() bool
 
 	mu           sync.Mutex
 	byCredential map[string]*login
 }
 
 type login struct {
-	// tried is closed when the first call has ended.
-	tried      chan struct{}
-	closeTried func()
+	// alone is full while a call finds out whether the credential still works.
+	alone chan struct{}
+	// acceptedAt is when a call last succeeded, and refusedAt is when one was last refused.
+	acceptedAt, refusedAt time.Time
 	// refusals counts those in a row.
 	refusals    int
 	pausedUntil time.Time
@@ -42,35 +45,68 @@ func (all *logins) ask(ctx context.Context, d device, a action) (agentspec.Repor
 	if !d.isBuiltIn() {
 		return askAgent(ctx, d, a)
 	}
-	l := all.awaitFirstCall(ctx, d.credential())
-	defer l.closeTried()
+
+	// An "off" does not wait, because the live checks before it must stay fresh.
+	l := all.loginOf(d.credential())
+	if a != actionOff {
+		done := all.awaitOtherCalls(ctx, l)
+		defer done()
+	}
+
+	// The Lease may have expired during that wait.
+	if !all.isLeader() {
+		return agentspec.Report{}, fmt.Errorf("%s %s: %w", d, a, kube.ErrNotLeader)
+	}
 	if until, paused := all.pause(l); paused {
 		return agentspec.Report{}, fmt.Errorf("%s %s: the platform refuses the credentials; so that it does not lock the account, they are not tried before %s, unless you correct them",
 			d, a, until.UTC().Format(time.TimeOnly+" MST"))
 	}
+
+	began := all.clock.Now()
 	report, err := askAgent(ctx, d, a)
-	all.noteAnswer(l, report.Refused, err)
+	all.noteAnswer(l, began, report.Refused, err)
 	return report, err
 }
 
-// awaitFirstCall lets the first call with a credential go alone.
-func (all *logins) awaitFirstCall(ctx context.Context, credential string) *login {
+func (all *logins) loginOf(credential string) *login {
 	all.mu.Lock()
-	l, known := all.byCredential[credential]
-	if !known {
-		l = &login{tried: make(chan struct{})}
-		l.closeTried = sync.OnceFunc(func() { close(l.tried) })
-		all.byCredential[credential] = l
+	defer all.mu.Unlock()
+
+	if all.byCredential[credential] == nil {
+		all.byCredential[credential] = &login{alone: make(chan struct{}, 1)}
 	}
-	all.mu.Unlock()
-	if known {
+	return all.byCredential[credential]
+}
+
+// awaitOtherCalls lets calls go one at a time, unless the credential has just worked. The password may have been changed
+// since the last call, and each call that is under way would then count towards a lock-out.
+func (all *logins) awaitOtherCalls(ctx context.Context, l *login) (done func()) {
+	select {
+	case l.alone <- struct{}{}:
+	case <-ctx.Done():
+		return func() {}
+	}
+
+	if all.hasJustWorked(l) {
+		<-l.alone
+		return func() {}
+	}
+
+	ended := make(chan struct{})
+	go func() {
 		select {
-		case <-l.tried:
-		case <-ctx.Done():
+		case <-ended:
 		case <-all.clock.After(firstLoginWait):
 		}
-	}
-	return l
+		<-l.alone
+	}()
+	return func() { close(ended) }
+}
+
+func (all *logins) hasJustWorked(l *login) bool {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	return all.clock.Since(l.acceptedAt) < firstLoginWait
 }
 
 // pause admits a single call when a pause has ended.
@@ -87,16 +123,24 @@ func (all *logins) pause(l *login) (until time.Time, paused bool) {
 	return until, false
 }
 
-func (all *logins) noteAnswer(l *login, refused bool, err error) {
+func (all *logins) noteAnswer(l *login, began time.Time, refused bool, err error) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
+
+	now := all.clock.Now()
 	switch {
-	case refused && l.refusals == 0:
-		l.refusals, l.pausedUntil = 1, all.clock.Now().Add(slipPause)
 	case refused:
-		l.refusals, l.pausedUntil = l.refusals+1, all.clock.Now().Add(refusedPause)
+		l.refusals++
+		l.refusedAt = now
+		l.pausedUntil = now.Add(refusedPause)
+		if l.refusals == 1 {
+			l.pausedUntil = now.Add(slipPause)
+		}
+	case !began.After(l.refusedAt): // it may have logged in before the password was changed, so the pause stands
 	case err == nil, isReadsOff(err):
-		l.refusals, l.pausedUntil = 0, time.Time{}
+		l.refusals = 0
+		l.acceptedAt = now
+		l.pausedUntil = time.Time{}
 	default: // the call has shown nothing, so the next may try, again alone
 		l.pausedUntil = time.Time{}
 	}

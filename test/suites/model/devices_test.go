@@ -57,8 +57,13 @@ func (r *replica) runAgent(ctx context.Context, program, input string) (exitCode
 		name, value, _ := strings.Cut(line, "=")
 		parameters[name] = value
 	}
-	if strings.HasSuffix(parameters["token"], revokedSecret) {
+	var refusesAfter time.Duration
+	r.w.do(func() { refusesAfter = r.w.refusesLoginsAfter })
+	if refusesAfter > 0 || strings.HasSuffix(parameters["token"], revokedSecret) {
 		r.w.do(func() { r.w.failedLogins = append(r.w.failedLogins, time.Now()) })
+		if pause(ctx, refusesAfter) != nil {
+			return killed, ""
+		}
 		return 1, agentspec.Report{Refused: true}.String() + "the token is refused"
 	}
 	r.w.do(func() { r.w.logins++ })

@@ -40,6 +40,21 @@ func TestWrongCredentialLocksNoAccountAndItsCorrectionWorksAtOnce(t *testing.T) 
 	})
 }
 
+func TestPasswordThatIsChangedAtThePlatformCostsTwoLoginsInARow(t *testing.T) {
+	for _, refusalTakes := range []time.Duration{time.Second, 8 * time.Second} {
+		t.Run(refusalTakes.String(), func(t *testing.T) {
+			play(t, onVMs(rightVMs), func(w *world) {
+				w.run(time.Minute)
+				w.do(func() { w.refusesLoginsAfter = refusalTakes })
+				w.await("the hourly check has begun", 70*time.Minute, func() bool { return len(w.failedLogins) > 0 })
+
+				w.run(3 * time.Minute)
+				w.await("at most two logins have failed", 0, func() bool { return len(w.failedLogins) <= 2 })
+			})
+		})
+	}
+}
+
 func TestRightIsUnverifiedUntilOneRebootWithTheAccountHasPassed(t *testing.T) {
 	hideRights := func(w *world) {
 		for _, m := range w.machines {

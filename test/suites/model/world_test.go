@@ -193,6 +193,8 @@ type world struct {
 	// logins counts the runs of agents that a platform has let in.
 	logins       int
 	failedLogins []time.Time
+	// refusesLoginsAfter is set once the password has been changed at the platform. It is how long a refusal takes.
+	refusesLoginsAfter time.Duration
 	// requests has the time of each request that a built-in agent sends at most.
 	requests []time.Time
 	// These count what has happened so far.
