@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -68,7 +69,24 @@ func (c *Controller) Problems() (problems []status.Problem) {
 		add(status.PowerConfigInvalid, "the changed power file is refused, and a pod that restarts cannot start with it: "+*why, "correct the file of --power-config (chart: the Secret of cluster.power.secretName)")
 	}
 	vetoes := t.findVetoes(slices.DeleteFunc(slices.Clone(nodes), c.needsNoRight(t)))
-	return slices.Concat(problems, vetoes, t.findUnverifiedRights(nodes, isSpared), c.findSilentDevices(t))
+	return slices.Concat(problems, vetoes, t.findUnverifiedRights(nodes, isSpared), c.findSilentDevices(t), t.file.findLongDelay())
+}
+
+// maxSafeDelay leaves three minutes for a power-off and its retries, before Kubernetes evicts the node's pods by itself.
+const maxSafeDelay = 2 * time.Minute
+
+// findLongDelay warns of a delay during which Kubernetes may start a second writer.
+func (f *file) findLongDelay() []status.Problem {
+	if f.delay <= maxSafeDelay {
+		return nil
+	}
+
+	return []status.Problem{{
+		Code:    status.PowerDelayTooLong,
+		Warning: true,
+		Message: fmt.Sprintf("the power file has a delay of %v, and Kubernetes replaces the pods of a Deployment after 5m; if their machine still runs then, a volume such as NFS has two writers", f.delay),
+		Remedy:  fmt.Sprintf("set delay to %v or less in the file of --power-config", maxSafeDelay),
+	}}
 }
 
 // needsNoRight returns a function that reports whether a node only lacks the right to be switched, while no pod with a

@@ -38,6 +38,7 @@ const (
 	FenceRefused           = "FenceRefused"
 	UnknownDriver          = "UnknownDriver"
 	PowerConfigInvalid     = "PowerConfigInvalid"
+	PowerDelayTooLong      = "PowerDelayTooLong"
 	PowerDeviceUnreachable = "PowerDeviceUnreachable"
 	PowerRightUnverified   = "PowerRightUnverified"
 	PowerNotPermitted      = "PowerNotPermitted"

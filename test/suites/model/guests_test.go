@@ -55,6 +55,17 @@ func TestPasswordThatIsChangedAtThePlatformCostsTwoLoginsInARow(t *testing.T) {
 	}
 }
 
+func TestDelayThatKubernetesMayOvertakeGetsAWarning(t *testing.T) {
+	for delay, warns := range map[string]bool{"2m": false, "270s": true, "5m": true, "1h": true} {
+		play(t, setup{file: oneDevice + "delay: " + delay + "\n"}, func(w *world) {
+			w.run(time.Minute)
+			if got := w.problem(status.PowerDelayTooLong); strings.Contains(got, "two writers") != warns {
+				t.Errorf("delay %s: problem %q", delay, got)
+			}
+		})
+	}
+}
+
 func TestRightIsUnverifiedUntilOneRebootWithTheAccountHasPassed(t *testing.T) {
 	hideRights := func(w *world) {
 		for _, m := range w.machines {
