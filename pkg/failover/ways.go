@@ -88,7 +88,7 @@ func (n *nodePlan) factsFor(c *clusterView, p *podView) move.Node {
 
 // collectFacts notes what the rule needs to know about the pod itself.
 func (p *podView) collectFacts(c *clusterView, scope move.Objection) {
-	p.facts.Objection = cmp.Or(scope, move.CheckOwner(p.pod), checkClaims(p))
+	p.facts.Objection = cmp.Or(scope, move.CheckOwner(p.pod), checkClaims(p), checkTerminatingVolumes(c, p))
 	p.facts.Stuck = isPastStopDeadline(c, p.pod)
 	p.facts.Unfenced = move.Unfenced(p.pod, p.claims(c))
 	p.noteSharedDisks(c)
@@ -138,6 +138,27 @@ func checkClaims(p *podView) move.Objection {
 	for _, u := range p.uses {
 		if u.PV == nil {
 			return objection(CodeClaimMissing, fmt.Sprintf("the claim %s of pod %s, or its PersistentVolume, does not exist, or they are not bound to each other", u.claim, move.PodName(p.pod)))
+		}
+	}
+	return move.Objection{}
+}
+
+// checkTerminatingVolumes objects to a pod that is the last one ever to get its volume. It works again if its node
+// returns, whereas its successor would be down for good.
+func checkTerminatingVolumes(c *clusterView, p *podView) move.Objection {
+	if p.pod.DeletionTimestamp != nil {
+		return move.Objection{}
+	}
+
+	for _, u := range p.uses {
+		if claim := c.Claims[u.claim]; claim != nil && claim.DeletionTimestamp != nil {
+			return move.Objection{Reason: move.VolumeTerminating, Detail: fmt.Sprintf("claim %s is being deleted, and would go with pod %s", u.claim, move.PodName(p.pod))}
+		}
+
+		source := kube.CSISource(u.PV)
+		if source != nil && u.PV.DeletionTimestamp != nil && kube.AttachRequired(c.reader().Driver(source.Driver)) {
+			return move.Objection{Reason: move.VolumeTerminating, Detail: fmt.Sprintf(
+				"PersistentVolume %s of pod %s is being deleted, so no attacher would attach it again", u.PV.Name, move.PodName(p.pod))}
 		}
 	}
 	return move.Objection{}

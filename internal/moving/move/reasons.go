@@ -92,6 +92,7 @@ const (
 	MountFails          Reason = "MountFails"
 	MountsNowhere       Reason = "MountsNowhere"
 	MountNotMoved       Reason = "MountNotMoved"
+	VolumeTerminating   Reason = "VolumeTerminating"
 	MountMoveDelayed    Reason = "MountMoveDelayed"
 	NeedsNewNode        Reason = "NeedsNewNode"
 	NoPowerFence        Reason = "NoPowerFence"

@@ -115,6 +115,12 @@ var rows = slices.Concat(waits, []Row{
 	{Reason: PowerUnproven, Effect: Permits, Pages: Never, Meaning: "the machine would be switched off by a device that has not passed a power test, so the pod does not count as protected", Remedy: "a built-in agent usually proves its entry once the device answers; otherwise, when one node of the entry is next drained, run `" + PowerTest + "`"},
 	{Reason: MayNotStop, Effect: Refuses, Pages: AtOnce, Meaning: "the pod may stay: a process that writes to Ceph cannot be killed while the path is lost, and no network fence could free this pod", Remedy: "set up the network fence for all Ceph volumes of the node, in one installation of ha-sidecar; see docs/setup/ceph.md"},
 	{Reason: FencedIfAllFail, Effect: Permits, Pages: Never, Meaning: "a process that writes to Ceph cannot be killed while the path is lost, so the network fence follows the eviction; the pod may stay unless all Ceph volumes of its node are found to fail, and all their pods can be evicted"},
+	{
+		Reason: VolumeTerminating, Effect: Refuses, Pages: AtOnce,
+		Meaning:    "the pod's claim or PersistentVolume is being deleted, so no successor would get the volume",
+		Remedy:     "if you need the data, set the PersistentVolume's reclaim policy to Retain, and repair the pod's node; if not, delete the claim and the pod",
+		Prevention: "if you need the data, set the PersistentVolume's reclaim policy to Retain, and copy the data to a new claim",
+	},
 	{Reason: MountsNowhere, Effect: Refuses, Pages: AtOnce, Meaning: "the volume has failed to mount on two nodes, so no further node is tried", Remedy: "read the pod's FailedMount events, and check the volume's filesystem, its mount options and the storage system"},
 	{
 		Reason: MountNotMoved, Effect: Refuses, Pages: AtOnce,

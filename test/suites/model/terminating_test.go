@@ -1,0 +1,48 @@
+package model
+
+import (
+	"testing"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+func TestPodWhoseVolumeIsBeingDeletedStays(t *testing.T) {
+	terminate := func(meta *metav1.ObjectMeta) {
+		meta.Finalizers = []string{"example.com/protection"}
+		meta.DeletionTimestamp = new(metav1.Now())
+	}
+	deleteVolume := func(w *world) {
+		fakeapi.Edit(w.api, "", "db-1", func(pv *v1.PersistentVolume) { terminate(&pv.ObjectMeta) })
+	}
+	deleteClaim := func(w *world) {
+		fakeapi.Edit(w.api, namespace, "db-1", func(claim *v1.PersistentVolumeClaim) { terminate(&claim.ObjectMeta) })
+	}
+
+	for name, tc := range map[string]struct {
+		fence  string
+		remove func(*world)
+		fail   func(*machine)
+	}{
+		"the volume, and a storage fence": {"detach", deleteVolume, isolate},
+		"the volume, and the power fence": {"power", deleteVolume, isolate},
+		"the volume, and a lost path":     {"detach", deleteVolume, breakMount},
+		"the claim":                       {"detach", deleteClaim, isolate},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, withEachFence[tc.fence], func(w *world) {
+				w.do(func() { tc.remove(w) })
+				w.run(time.Minute)
+				w.wantMention(w.forecast("db-1").DeadNode, "VolumeTerminating")
+
+				w.each(tc.fail, "n1")
+				w.run(3 * time.Minute)
+				w.wantNothingStopped()
+				w.wantMention(w.status().Instance.Outages, "is being deleted", "Pages:true")
+			})
+		})
+	}
+}
