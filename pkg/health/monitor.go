@@ -51,6 +51,8 @@ type Monitor struct {
 	mountWaits map[origin]mountWait
 	// stuck has the volumes that should have left their nodes.
 	stuck map[volume.Key]stuckVolume
+	// unfinishedMounts has the volumes that a kubelet has begun to mount, and with which no pod has started.
+	unfinishedMounts sets.Set[volume.Key]
 
 	queue     *changeQueue
 	swept     chan sweepResult
@@ -142,6 +144,7 @@ func New(cfg Config) (*Monitor, error) {
 		changed:     make(chan struct{}, 1),
 	}
 	m.tracker.inUse, m.tracker.isCutOff = m.inUse, m.isCutOff
+	m.unfinishedMounts = sets.New[volume.Key]()
 	m.eventReporter = &eventReporter{notReady: m.nodeNotReady}
 	for _, informer := range m.informers() {
 		m.synced = append(m.synced, informer.HasSynced)

@@ -41,6 +41,8 @@ func (s stuckVolume) isOverdue(now time.Time) bool {
 func (m *Monitor) checkStuck(now time.Time) {
 	before, readings := m.stuck, map[string][]volume.Reading{}
 	m.stuck = map[volume.Key]stuckVolume{}
+	m.updateUnfinishedMounts()
+
 	for key := range m.findWanted() {
 		node, _ := m.listers.nodes.Get(key.Node) // nil if deleted
 		if !m.shouldHaveLeft(key, node, now) {
@@ -51,7 +53,10 @@ func (m *Monitor) checkStuck(now time.Time) {
 			s.notReadySince = move.Earlier(before[key].notReadySince, now)
 		}
 		m.stuck[key] = s
-		if s.isOverdue(now) {
+
+		// A fence would take the disk away in the middle of an fsck. A node that is cut off has lost it already.
+		isSpared := m.mayStillBeMounting(key) && !m.isCutOff(key.Node)
+		if s.isOverdue(now) && !isSpared {
 			readings[key.Node] = append(readings[key.Node], stuckReading(key, now))
 		}
 	}
@@ -62,6 +67,44 @@ func (m *Monitor) checkStuck(now time.Time) {
 	for node := range nodes {
 		m.tracker.observeObject(stuckOrigin(node), readings[node], now)
 	}
+}
+
+// updateUnfinishedMounts notes the volumes that a kubelet has begun to mount. Each stays noted, also after its pod was
+// deleted, until a pod has started with it or the node has released it.
+func (m *Monitor) updateUnfinishedMounts() {
+	pods, _ := m.listers.pods.List(labels.Everything()) // listers do not fail
+	for _, pod := range pods {
+		if pod.Spec.NodeName == "" || pod.DeletionTimestamp != nil || !move.WaitsForMounts(pod) {
+			continue
+		}
+		// A kubelet that has not reported the pod may be stuck with an older mount of the volume.
+		if len(pod.Status.ContainerStatuses) == 0 {
+			continue
+		}
+
+		for name := range kube.ClaimNames(pod) {
+			pv, _ := volumeOfPod(pod, name, &m.listers)
+			if handle := handleOf(m.cfg.Drivers, pv); handle != "" {
+				m.unfinishedMounts.Insert(volume.Key{Handle: handle, Node: pod.Spec.NodeName})
+			}
+		}
+	}
+
+	for key := range m.unfinishedMounts {
+		hasMounted := func(pod *v1.Pod) bool { return pod.Spec.NodeName == key.Node && !move.WaitsForMounts(pod) }
+		if m.isDeleted(key.Node) || !m.mayBeMounted(key) || slices.ContainsFunc(m.podsUsing(key.Handle), hasMounted) {
+			m.unfinishedMounts.Delete(key)
+		}
+	}
+}
+
+// mayStillBeMounting reports whether a node may be checking or creating a volume's filesystem, or changing its owner.
+// A new leader knows that only of the mounts that have been recorded as failing.
+func (m *Monitor) mayStillBeMounting(key volume.Key) bool {
+	return m.unfinishedMounts.Has(key) || slices.ContainsFunc(m.volumes.of(key.Handle), func(name string) bool {
+		pv := m.listers.persistentVolume(name)
+		return pv != nil && slices.Contains(volume.ListedNodes(pv, volume.AnnotationMountFailedOn), key.Node)
+	})
 }
 
 func stuckReading(key volume.Key, now time.Time) volume.Reading {

@@ -8,8 +8,6 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -21,14 +19,7 @@ const loginFails = "rpc error: code = Internal desc = the iSCSI login has failed
 
 // setMountTimeout annotates the StorageClasses of both drivers.
 func (w *world) setMountTimeout(value string) {
-	for _, name := range []string{blockDriver, filesDriver} {
-		if fakeapi.Get[storagev1.StorageClass](w.api, "", name) == nil {
-			w.api.Add(&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: name})
-		}
-		fakeapi.Edit(w.api, "", name, func(class *storagev1.StorageClass) {
-			metav1.SetMetaDataAnnotation(&class.ObjectMeta, "ha-sidecar.io/mount-timeout", value)
-		})
-	}
+	w.annotateClasses("ha-sidecar.io/mount-timeout", value)
 }
 
 // playWithMountTimeout is play in a cluster whose pods are evicted once a mount has failed for a minute.
@@ -186,7 +177,7 @@ func TestFailedMountLeadsToNoFenceAndNoLongHold(t *testing.T) {
 				}, "n1")
 				w.await("the pod is evicted", 3*time.Minute, func() bool { return w.evictions > 0 })
 				w.await("the hold has ended", 75*time.Second, func() bool { return w.countHeld() == 0 })
-				w.run(3 * time.Minute)
+				w.run(10 * time.Minute) // past the release timeout
 				w.wantOnlyEvictions(1)
 			})
 		})
