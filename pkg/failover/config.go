@@ -33,6 +33,12 @@ type NodeVerdicts interface {
 	VerdictsAndFailedNodes() ([]volume.Verdict, []string)
 }
 
+// monitoredVerdicts is a Verdicts that also knows which nodes have no working node monitor.
+type monitoredVerdicts interface {
+	// Unmonitored returns why the volumes of a node are not checked, or "".
+	Unmonitored(node string) string
+}
+
 // Fences provides the list of fences.
 type Fences interface {
 	// Offers returns the fences in the order in which they are tried, with their obstacles on the nodes. Those of

@@ -211,6 +211,12 @@ func (c *Controller) snapshot(started time.Time, memory Memory, more ...string) 
 	waiting := c.caches.nodesWaitingFor(verdicts, sets.New(failed...))
 	s := c.caches.snapshot(c.cfg.Policy, started, verdicts, memory, slices.Concat(more, waiting, failed)...)
 	s.Failed = failed
+	if monitors, ok := c.cfg.Verdicts.(monitoredVerdicts); ok {
+		monitored := map[string]bool{}
+		s.IsMonitored = func(node string) bool {
+			return once(monitored, node, func() bool { return monitors.Unmonitored(node) == "" })
+		}
+	}
 	if c.cfg.Leases != nil {
 		s.Overdue = c.cfg.Leases.Overdue()
 	}

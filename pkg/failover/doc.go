@@ -11,6 +11,7 @@
 //	caches.go       reads the informers' caches into an immutable Snapshot, which view.go and failure.go interpret
 //	plan.go         makePlan, a pure function, does the rest, the oldest failure first (order.go)
 //	limits.go       describes the cluster to internal/moving/budget, with the nodes that count (counting.go)
+//	storage.go      finds out whether the storage of a failing volume works on another node
 //	node.go         is the plan of one node: its state, its fence, its pods and their moves
 //	ladder.go       escalates from its storage fences to the machine fence
 //	ways.go         applies the rule to those pods, with the facts of reader.go and disks.go

@@ -20,7 +20,8 @@ func TestNodesThatFailInTheSameSecond_B2(t *testing.T) {
 	w := newWorld("policy max-failing-nodes=2", "node n1", "node n2", "node n3", "node n4", "node n5",
 		"volume a nodes=n1,n2", "pod a-0 on=n1 uses=a", "attached a n1", "verdict a n1",
 		"volume b nodes=n1,n2", "pod b-0 on=n2 uses=b", "attached b n2", "verdict b n2",
-		"volume c", "pod c-0 on=n2 uses=c", "attached c n2", "verdict c n2")
+		"volume c", "pod c-0 on=n2 uses=c", "attached c n2", "verdict c n2",
+		"volume works", "pod works-0 on=n5 uses=works")
 	for _, step := range []struct {
 		name  string
 		after time.Duration
@@ -236,6 +237,7 @@ func TestDeletedPodWaitsForNoNode(t *testing.T) {
 func TestMoveThatHoldsNoNodeLeavesTheLimitToOthers(t *testing.T) {
 	for node, want := range map[string]Code{"node n1": CodeConfirmedInaccessible, "node n1 held": CodeHoldLimit} {
 		w := base("policy max-failing-nodes=2", "node n4 held", "node n5", "node n6", "volume b", "pod b-0 on=n2 uses=b", "attached b n2")
+		w.add("volume works", "pod works-0 on=n5 uses=works")
 		wantAnswer(t, w.decide(), "data", ActionMove)
 		w.now = w.now.Add(budget.HoldTimeout)
 		if a, _ := answerTo(w.add(node, "verdict b n2").decide(), "b", "n2"); a.Primary().Code != want {

@@ -21,7 +21,7 @@ func observe(c *clusterView) budget.Observation {
 	seen := budget.Observation{
 		Now: c.now, Started: c.Started, Complete: c.Synced,
 		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), JustReturned: countJustReturned(c), Excluded: findExcluded(c), Silent: c.Evidence.Silent,
-		Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c),
+		Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c), StorageMayBeDown: findFailingStorage(c),
 		Present: findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateOf, UsersOf: userFinder(c),
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.holds)) {

@@ -63,6 +63,8 @@ type Snapshot struct {
 	PodNamed func(types.NamespacedName) *v1.Pod
 	// AllVolumes lists the PersistentVolumes of the cluster. If it is nil, Volumes has them all.
 	AllVolumes func() []*v1.PersistentVolume
+	// IsMonitored reports whether a node monitor checks the volumes of a node. If it is nil, all nodes count as monitored.
+	IsMonitored func(node string) bool
 
 	Memory Memory
 }

@@ -39,6 +39,7 @@ var safetySteps = []step{
 var limitSteps = []step{
 	ask((*budget.Budget).CheckBreaker),
 	ask((*budget.Budget).CheckHoldOff),
+	whileAllowed(checkTrialIsHarmless),
 	whileAllowed(checkHeldDestinations),
 	whileAllowed(checkHeldNodes),
 	whileAllowed(checkLastNode),

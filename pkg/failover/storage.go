@@ -1,9 +1,11 @@
 package failover
 
 import (
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	volumehelpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
@@ -28,6 +30,8 @@ func storageKindOf(pv *v1.PersistentVolume) storageKind {
 
 // storageUse is how the pods of one node fare with one kind of storage.
 type storageUse struct {
+	// runs is true if a pod runs with a volume that is not reported to fail.
+	runs bool
 	// readySince is the earliest time since which a pod has been Ready with a volume that is not reported to fail. It is
 	// zero if there is no such pod.
 	readySince time.Time
@@ -57,7 +61,9 @@ func (c *clusterView) addUses(uses map[string]storageUse, pv *v1.PersistentVolum
 		}
 
 		use := uses[node]
-		if c.runsWith(pod, handle) && move.IsReady(pod) {
+		runs := c.runsWith(pod, handle)
+		use.runs = use.runs || runs
+		if runs && move.IsReady(pod) {
 			use.readySince = move.Earlier(use.readySince, move.ReadyChangedAt(pod))
 		}
 		uses[node] = use
@@ -87,4 +93,94 @@ func (c *clusterView) useElsewhere(vol *member) (readySince time.Time, used bool
 		}
 	}
 	return readySince, used
+}
+
+// findFailingStorage returns the drivers that report lost paths on two or more nodes, confirmed or not, while no other
+// node has a working volume with the StorageClass of one of them.
+func findFailingStorage(c *clusterView) sets.Set[string] {
+	lost := nodesByDriver{}
+	kinds := sets.New[storageKind]()
+	for key := range c.verdicts {
+		if !reportsLostPath(c, key) {
+			continue
+		}
+
+		lost.add(c.drivers.DriverOf(key.Handle), key.Node)
+		for _, pv := range c.pvByHandle[key.Handle] {
+			kinds.Insert(storageKindOf(pv))
+		}
+	}
+
+	failing := sets.New[string]()
+	for driver, nodes := range lost {
+		if len(nodes) > 1 {
+			failing.Insert(driver)
+		}
+	}
+
+	for kind := range kinds {
+		if failing.Has(kind.driver) && c.isKnownToWorkOutside(kind, sets.New(lost[kind.driver]...)) {
+			failing.Delete(kind.driver)
+		}
+	}
+	return failing
+}
+
+// reportsLostPath reports whether a mounted volume is reported to fail now, on a node that responds.
+func reportsLostPath(c *clusterView, key volume.Key) bool {
+	f := c.failureOf(key)
+	if !f.reported || f.past || f.ofMount || f.ofNode || key.Everywhere() {
+		return false
+	}
+	return c.stateOf(key.Node).Responds()
+}
+
+// isKnownToWorkOutside reports whether a volume of one kind works on any other node than the given ones.
+func (c *clusterView) isKnownToWorkOutside(kind storageKind, nodes sets.Set[string]) bool {
+	for node, use := range c.usesOf(kind) {
+		if nodes.Has(node) || !use.runs {
+			continue
+		}
+
+		// A pod goes on running while its I/O hangs. Without a monitor, the lack of a report shows nothing.
+		if c.IsMonitored == nil || c.IsMonitored(node) {
+			return true
+		}
+	}
+	return false
+}
+
+// checkTrialIsHarmless keeps pods from being evicted as a trial if that would cost more than a restart. The storage may
+// yet come back, and Kubernetes alone would then have lost nothing.
+func checkTrialIsHarmless(s situation, m *plannedMove) move.Findings {
+	if !m.node.state.Responds() || s.limiter.IsClosedFor(m.request) {
+		return nil
+	}
+
+	keep := func(why string) move.Findings {
+		return move.Findings{{Reason: move.BreakerHalfOpen, Detail: "volumes fail on several nodes, and this move is not tried, because " + why, Remedy: "check the storage system"}}
+	}
+	worksElsewhere := slices.ContainsFunc(m.volumes, func(vol *member) bool {
+		return vol.key == m.cause.key && s.isKnownToWorkOutside(storageKindOf(vol.pv), sets.New(m.node.name))
+	})
+	mayNotHelp := s.limiter.AwaitsFirstSuccess(m.request) && !worksElsewhere
+	hasWaited := s.now.Sub(m.cause.since) >= s.Policy.StormCooldown
+
+	for _, p := range m.pods {
+		if p.pod.DeletionTimestamp != nil {
+			continue
+		}
+		if loss := move.LossByEviction(p.pod); loss != "" && mayNotHelp {
+			return keep(loss)
+		}
+
+		// If that pod needs this one to become Ready, neither would ever come back. Pods that share a volume cannot
+		// leave one after the other, so they only wait for the cooldown.
+		lower := s.lowerOrdinalDown(p.pod)
+		movesAlong := hasWaited && slices.ContainsFunc(m.pods, func(other *podView) bool { return other.pod.Name == lower })
+		if lower != "" && !movesAlong {
+			return keep("the StatefulSet would create no successor until pod " + lower + " is Ready")
+		}
+	}
+	return nil
 }

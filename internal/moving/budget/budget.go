@@ -65,6 +65,9 @@ type Observation struct {
 	Silent, Excluded []string
 	// Lost has the other nodes that have lost a volume, and Unconfirmed those that may soon count, both by driver.
 	Lost, Unconfirmed map[string][]string
+	// StorageMayBeDown has the drivers that report lost paths on several nodes, while that storage is not known to work on
+	// any other node.
+	StorageMayBeDown sets.Set[string]
 	// Held are the nodes with the hold's taint.
 	Held []string
 	// Present has the UIDs of the pods and attachments that are still on the failing nodes.

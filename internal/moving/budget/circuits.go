@@ -30,7 +30,11 @@ func (b *Budget) domainWith(lost []string) Domain {
 }
 
 // domainOf returns the failures that count for a driver.
-func (b *Budget) domainOf(driver string) Domain { return b.domainWith(b.seen.Lost[driver]) }
+func (b *Budget) domainOf(driver string) Domain {
+	d := b.domainWith(b.seen.Lost[driver])
+	d.StorageIsDown = len(b.seen.Lost[driver]) > 1 && b.seen.StorageMayBeDown.Has(driver)
+	return d
+}
 
 // Domain returns the failures of all drivers together.
 func (b *Budget) Domain() Domain {
@@ -90,6 +94,11 @@ func (b *Budget) IsClosedFor(r Request) bool {
 
 func (b *Budget) needsTrial(r Request) bool {
 	return slices.ContainsFunc(b.breakersOf(r), func(driver string) bool { return b.ledger.Breakers[driver].State() == HalfOpen })
+}
+
+// AwaitsFirstSuccess reports whether a move would be a trial, and no trial has shown yet that a move helps.
+func (b *Budget) AwaitsFirstSuccess(r Request) bool {
+	return slices.ContainsFunc(b.breakersOf(r), func(driver string) bool { return b.ledger.Breakers[driver].Trials == 1 })
 }
 
 // CheckBreaker makes a move wait while too many nodes fail, or are about to. It stops a granted move too.
@@ -153,8 +162,17 @@ func (b *Budget) checkUnconfirmed(driver string) move.Findings {
 	d := b.domainOf(driver)
 	more := slices.DeleteFunc(union(b.seen.Unconfirmed[driver], b.seen.Unconfirmed[AllDrivers]), d.has)
 	d.Failing = union(d.Failing, more)
-	if len(more) == 0 || !d.exceedsLimit() {
+	if len(more) == 0 {
 		return nil
+	}
+
+	// The reports of one outage are confirmed one after the other, and the first node's pods must not move meanwhile.
+	if !d.exceedsLimit() {
+		if d.Limit == NoLimit || !b.seen.StorageMayBeDown.Has(driver) {
+			return nil
+		}
+		return move.Findings{{Reason: move.StormSuspected, Detail: fmt.Sprintf(
+			"volumes may be inaccessible from %s as well, which is not confirmed or may be a passing stall; that storage is not known to work on any other node", text.Names(more))}}
 	}
 	return move.Findings{{Reason: move.StormSuspected, Detail: fmt.Sprintf(
 		"volumes may be inaccessible from %s as well, which is not confirmed or may be a passing stall; together that would be more nodes than may fail (%d)", text.Names(more), d.Limit)}}
@@ -162,6 +180,9 @@ func (b *Budget) checkUnconfirmed(driver string) move.Findings {
 
 func (b *Budget) describeMassFailure(driver string) string {
 	d := b.domainOf(driver)
+	if d.StorageIsDown && len(d.Failing) <= d.Limit {
+		return fmt.Sprintf("the nodes %s have lost volumes of driver %s, and that storage is not known to work on any other node", text.Names(b.seen.Lost[driver]), driver)
+	}
 	return fmt.Sprintf("too many nodes failed at once, at %s. Of %d nodes with a covered driver %d fail now (%s), and %d may (--max-failing-nodes=%s)",
 		text.Time(b.ledger.Breakers[driver].Since), d.Nodes, len(d.Failing), text.Names(d.Failing), d.Limit, b.limits.MaxFailingNodes.String()) + d.describeSilent()
 }

@@ -52,6 +52,8 @@ type Domain struct {
 	Limit, SilentLimit int
 	// HasLostVolumes is true if a node that is up is among the failing ones.
 	HasLostVolumes bool
+	// StorageIsDown is true if the storage as a whole seems to have failed. That exceeds every limit but NoLimit.
+	StorageIsDown bool
 }
 
 // newDomain applies the operator's shares to a count. Unless more than half of all nodes work, no node is excluded.
@@ -78,6 +80,10 @@ func (d Domain) exceedsWith(more int) bool {
 	if d.Limit == NoLimit {
 		return false
 	}
+	if d.StorageIsDown {
+		return true
+	}
+
 	all, silent := len(d.Failing)+more, d.countSilent()
 	return all-silent > d.Limit || silent > d.SilentLimit || all > max(d.Limit, d.SilentLimit) || d.lacksMajorityWith(more)
 }

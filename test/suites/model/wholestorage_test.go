@@ -1,0 +1,86 @@
+package model
+
+import (
+	"testing"
+	"time"
+)
+
+// fifteenNodes has a limit of three failing nodes, and only some of the usual workloads.
+func fifteenNodes(monitored bool, workloads ...string) setup {
+	s := withEachFence["detach"]
+	s.nodes = 15
+	s.nodeMonitor = monitored
+	s.prepare = func(w *world) { w.keepWorkloads(workloads...) }
+	return s
+}
+
+// stallOn makes all I/O hang on some nodes, each of which begins a while after the one before.
+func (w *world) stallOn(apart time.Duration, nodes ...string) {
+	begins := map[string]time.Time{}
+	for i, node := range nodes {
+		begins[node] = time.Now().Add(time.Duration(i) * apart)
+	}
+
+	w.storageOutage = func(m *machine, _ string) storageState {
+		if at, stalls := begins[m.name]; stalls && !time.Now().Before(at) {
+			return storageStalls
+		}
+		return storageWorks
+	}
+}
+
+func TestStallOfTheWholeStorageWithinTheLimitStopsNothing(t *testing.T) {
+	for name, tc := range map[string]struct {
+		monitored bool
+		apart     time.Duration
+		// classOfFourth is the StorageClass of a volume on a fourth node, which reports no failure.
+		classOfFourth string
+	}{
+		"together":                     {monitored: true},
+		"the reports arrive apart":     {monitored: true, apart: 20 * time.Second},
+		"another class works":          {monitored: true, classOfFourth: "other"},
+		"a fourth node has no monitor": {classOfFourth: blockDriver},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, fifteenNodes(tc.monitored, "db-1", "db-2", "db-3"), func(w *world) {
+				if tc.classOfFourth != "" {
+					w.do(func() {
+						w.addWorkload("db-fourth", "n4", blockDriver)
+						w.setClass("db-fourth", tc.classOfFourth)
+					})
+				}
+				w.run(time.Minute)
+
+				w.do(func() { w.stallOn(tc.apart, "n1", "n2", "n3") })
+				w.run(5 * time.Minute)
+				w.wantMention(w.status().Instance.Outages, "not known to work on any other node")
+
+				w.do(func() { w.setStorage(storageWorks) })
+				w.run(8 * time.Minute)
+				w.wantOnlyEvictions(0)
+			})
+		})
+	}
+}
+
+func TestPodsLeaveTwoNodesWhileTheirStorageWorksOnAThird(t *testing.T) {
+	play(t, fifteenNodes(true, "db-1", "db-2", "db-3"), func(w *world) {
+		w.run(time.Minute)
+		w.each(breakMount, "n1", "n2")
+		w.await("both pods run elsewhere", time.Minute, w.allRun)
+	})
+}
+
+func TestTrialCostsNoJobAndNoEphemeralVolume(t *testing.T) {
+	play(t, fifteenNodes(true, "db-3"), func(w *world) {
+		w.do(func() {
+			w.addJob("db-job", "n1", time.Hour)
+			w.addEphemeralUser("db-scratch", "n2")
+		})
+		w.run(time.Minute)
+
+		w.do(func() { w.setStorage(storageFails) })
+		w.run(7 * time.Minute)
+		w.await("only the plain pod was tried", 0, func() bool { return w.evictions == 1 && len(w.failedJobs)+len(w.deletedVolumes) == 0 })
+	})
+}
