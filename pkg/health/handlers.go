@@ -49,6 +49,9 @@ func (m *Monitor) handlers(k kind) cache.ResourceEventHandler {
 				m.queue.add(item{kind: kindLostNode, name: obj.Name})
 			}
 		case *v1.Pod:
+			if m.reportsStorageHealth(obj.Spec.NodeName) {
+				m.queue.add(item{kind: kindCSINode, name: obj.Spec.NodeName})
+			}
 			if m.mayBeDown(obj.Spec.NodeName) {
 				m.queue.add(item{kind: kindNode, name: obj.Spec.NodeName})
 			}

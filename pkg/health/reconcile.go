@@ -197,7 +197,9 @@ func (m *Monitor) syncCSINode(ctx context.Context, node string, now time.Time) {
 func (m *Monitor) attachedVolumes(node string) []attachedVolume {
 	var list []attachedVolume
 	for _, at := range m.attachments.on(node) {
-		list = append(list, describeVolume(at.key.Handle, m.listers.persistentVolume(at.pv)))
+		on := describeVolume(at.key.Handle, m.listers.persistentVolume(at.pv))
+		on.mayWork = !m.failsWithItsBackend(at.key)
+		list = append(list, on)
 	}
 	return list
 }

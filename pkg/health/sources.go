@@ -139,6 +139,8 @@ type attachedVolume struct {
 	handle      volume.Handle
 	accessModes []v1.PersistentVolumeAccessMode
 	volumeMode  v1.PersistentVolumeMode
+	// mayWork is true if nothing shows that the volume is on a backend which its node cannot reach.
+	mayWork bool
 }
 
 // csiNodeReadings converts CSINode.status.storageHealth to a reading for each attached volume. The
@@ -181,7 +183,13 @@ func storageConditions(stored []storagev1.StorageHealthCondition, on attachedVol
 		if c.VolumeMode != nil && *c.VolumeMode != on.volumeMode {
 			continue
 		}
-		conditions = append(conditions, volume.Condition{Kind: storageKindOf(c.Status), Reason: c.Reason, Message: c.Message})
+
+		// Without this, the failure of one array would evict the healthy pods of another.
+		condition := volume.Condition{Kind: storageKindOf(c.Status), Reason: c.Reason, Message: c.Message}
+		if condition.Kind == volume.Inaccessible && on.mayWork {
+			condition = markAsOfOtherBackend(condition)
+		}
+		conditions = append(conditions, condition)
 	}
 	return conditions
 }

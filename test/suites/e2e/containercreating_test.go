@@ -11,13 +11,14 @@ import (
 	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/simctl"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"
 )
 
-// The node reports its storage unreachable. A pod whose volume cannot be mounted is moved, once. A pod whose
-// volume cannot be attached is not deleted in a loop, and starts when the storage recovers.
+// The node reports its storage unreachable. Pods whose volumes cannot be mounted or attached are not deleted, and start
+// when the storage recovers.
 func TestPiraeus20_StuckInContainerCreating(t *testing.T) {
 	ctx, w, node := serialTest(t)
 	unattached := w.startStuckDatabase(ctx, t, "piraeus20-unattached", node, w.Driver, "ControllerPublishVolume")
@@ -27,8 +28,7 @@ func TestPiraeus20_StuckInContainerCreating(t *testing.T) {
 	}
 	rig.Cleanup(t, testTimeout, func(ctx context.Context) { storage(ctx) })
 	storage(ctx, simctl.Condition{Kind: state.Unreachable, Reason: "ArrayUnreachable", Message: "no path to the array"})
-	unmounted.awaitEvent(ctx, "FailoverEvicted", "")
-	unmounted.awaitMoved(ctx)
+	unmounted.await(ctx, "the claim shows the report", func() bool { return len(w.Events(unmounted.name, health.EventAbnormal)) > 0 })
 	// A volume that is not attached has no health status on the node.
 	unattached.await(ctx, "the VolumeAttachment reports the error", func() bool {
 		va := unattached.attachment(node)
@@ -41,9 +41,10 @@ func TestPiraeus20_StuckInContainerCreating(t *testing.T) {
 	rig.Must(t, w.Driver.Clear(ctx, unattached.fault))
 	unattached.awaitFirstPod(ctx)
 	unattached.wantNeverEvicted(ctx)
-	if n := len(w.deletions(unmounted.pod.Name)); n != 1 {
-		t.Errorf("%d pods of %s were deleted, want 1", n, unmounted.name)
-	}
+
+	rig.Must(t, unmounted.driver.Clear(ctx, unmounted.fault))
+	unmounted.awaitFirstPod(ctx)
+	unmounted.wantNeverEvicted(ctx)
 }
 
 // The volume is mounted and fails, though the pod is still Pending.

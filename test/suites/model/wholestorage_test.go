@@ -3,6 +3,8 @@ package model
 import (
 	"testing"
 	"time"
+
+	v1 "k8s.io/api/core/v1"
 )
 
 // fifteenNodes has a limit of three failing nodes, and only some of the usual workloads.
@@ -82,5 +84,26 @@ func TestTrialCostsNoJobAndNoEphemeralVolume(t *testing.T) {
 		w.do(func() { w.setStorage(storageFails) })
 		w.run(7 * time.Minute)
 		w.await("only the plain pod was tried", 0, func() bool { return w.evictions == 1 && len(w.failedJobs)+len(w.deletedVolumes) == 0 })
+	})
+}
+
+func TestUnreachableBackendMovesOnlyThePodsThatFailWithIt(t *testing.T) {
+	play(t, withEachFence["detach"], func(w *world) {
+		w.do(func() {
+			w.addWorkload("db-healthy", "n1", blockDriver)
+			w.addWorkload("db-unready", "n1", blockDriver)
+			w.giveOwnFault("db-unready", failsReadiness)
+		})
+		w.run(2 * time.Minute)
+
+		w.do(func() { w.machine("n1").storageLost = true })
+		w.run(3 * time.Minute)
+		w.wantNothingStopped()
+
+		w.do(func() { w.editPod("db-1", func(pod *v1.Pod) { setRunning(pod, false) }) })
+		w.await("the failing pod runs elsewhere", time.Minute, func() bool { return w.runsWell("db-1") && w.pods["db-1"].Spec.NodeName != "n1" })
+
+		w.run(7 * time.Minute)
+		w.await("no other pod was evicted", 0, func() bool { return w.evictions == 1 })
 	})
 }

@@ -22,7 +22,7 @@ func TestWithoutFenceOrMonitor(t *testing.T) {
 		Values:         []string{"failover.fence=none", "nodeMonitor.enabled=false", "health.confirmAfter=10s"},
 	})
 	c.run("a pod is evicted when the kubelet reports its volume", kubeletReportsVolume)
-	c.run("a pod is evicted when the kubelet reports the node's storage", kubeletReportsStorage)
+	c.run("a pod that works stays when the kubelet reports the node's storage", kubeletReportsStorage)
 	c.run("a report from before the mount does not move the pod", reportBeforeTheMount)
 	c.run("a pod is evicted when its mount fails for longer than its mount timeout", mountKeepsFailing)
 	c.run("a pod leaves a dead node only once that is out of service", deadNodeWithoutFence)
@@ -40,8 +40,11 @@ func kubeletReportsStorage(c cluster) {
 	w := c.startWorkloads("storage", ext4)[0]
 	c.must(c.Driver.SetStorageHealth(c.ctx, home, simctl.Condition{Kind: state.Unreachable, Reason: "ArrayUnreachable"}))
 	w.awaitEvent(w.name, health.EventAbnormal, "(ArrayUnreachable)")
-	w.awaitMoved(w.pod)
+	w.awaitEvent(w.name, health.EventAbnormal, "may not be that of this volume")
+
 	c.must(c.Driver.SetStorageHealth(c.ctx, home))
+	w.awaitEvent(w.name, health.EventNormal, "")
+	w.wantUntouched()
 }
 
 // The kubelet also asks about a volume whose mount has failed, and keeps the answer until it asks again.
