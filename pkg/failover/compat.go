@@ -90,7 +90,7 @@ func (cl *closure) render(c *clusterView) Closure {
 }
 
 func (p Policy) limits() budget.Limits {
-	return budget.Limits{MaxFailingNodes: p.MaxFailingNodes, MaxSilentNodes: p.MaxSilentNodes, Cooldown: p.StormCooldown, HoldOff: p.HoldOff, MovesPerMinute: p.MovesPerMinute, Backoff: budget.Backoff(p.Backoff)}
+	return budget.Limits{MaxFailingNodes: p.MaxFailingNodes, MaxSilentNodes: p.MaxSilentNodes, Cooldown: p.StormCooldown, EarlyTrial: p.EarlyTrial, HoldOff: p.HoldOff, MovesPerMinute: p.MovesPerMinute, Backoff: budget.Backoff(p.Backoff)}
 }
 
 func (m Memory) ledger(drivers []string) budget.Ledger {

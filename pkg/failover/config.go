@@ -171,6 +171,9 @@ type Policy struct {
 	// StormCooldown is the pause of the open circuit breaker before one pod is moved
 	// as a trial. A failed trial doubles it.
 	StormCooldown time.Duration
+	// EarlyTrial lets the first trial begin after 30 s, if all failing nodes respond and their volumes return errors. Such
+	// pods then wait no longer than that for the limit on held nodes either.
+	EarlyTrial bool
 	// StormWindow is how long an unconfirmed verdict on another node counts as a sign of a mass failure.
 	// It must cover the time needed to confirm a failure. It is finite because the stale status of a dead
 	// kubelet is never confirmed.

@@ -147,6 +147,45 @@ func releaseForStayingPods(c *clusterView, cl *closure) (cleared []volume.Key) {
 	return cleared
 }
 
+// releaseForNextFailure returns the volumes to clear for pods that get errors, and wait only for the limit on held nodes.
+// The earlier move serves as their trial.
+func releaseForNextFailure(s situation, m *plannedMove) []volume.Key {
+	if !s.Policy.EarlyTrial || m.findings.Primary().Reason != move.HoldLimit {
+		return nil
+	}
+	if mayNeedFence(s.clusterView, m.cause) || s.now.Sub(m.cause.confirmedAt) < budget.EarlyTrialAfter {
+		return nil
+	}
+
+	// If the storage fails node by node, the pods that have moved do not start, and the hold keeps stopping further moves.
+	for _, node := range s.releasable {
+		held := heldVolumes(s.clusterView, node)
+		if !slices.ContainsFunc(held, func(key volume.Key) bool { return !hasStartedElsewhere(s.clusterView, key) }) {
+			return held
+		}
+	}
+	return nil
+}
+
+// hasStartedElsewhere reports whether a volume has left a node, and a pod has started with it on another.
+func hasStartedElsewhere(c *clusterView, key volume.Key) bool {
+	if c.failureOf(key).isCurrent() {
+		return false
+	}
+
+	for _, pv := range c.pvByHandle[key.Handle] {
+		if pv.Spec.ClaimRef == nil {
+			continue
+		}
+		for _, pod := range c.podsOf(pv) {
+			if pod.Spec.NodeName != key.Node && move.HasStarted(pod) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 func heldVolumes(c *clusterView, node string) (keys []volume.Key) {
 	for _, held := range c.holds[node].Record.Volumes {
 		keys = append(keys, volume.Key{Handle: held.Handle, Node: node})

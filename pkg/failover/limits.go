@@ -21,7 +21,7 @@ func observe(c *clusterView) budget.Observation {
 	seen := budget.Observation{
 		Now: c.now, Started: c.Started, Complete: c.Synced,
 		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), JustReturned: countJustReturned(c), Excluded: findExcluded(c), Silent: c.Evidence.Silent,
-		Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c), StorageMayBeDown: findFailingStorage(c),
+		Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c), StorageMayBeDown: findFailingStorage(c), Hanging: findHanging(c),
 		Present: findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateOf, UsersOf: userFinder(c),
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.holds)) {
@@ -117,6 +117,19 @@ func findUnconfirmed(c *clusterView) map[string][]string {
 	}
 	return nodes
 }
+
+// findHanging returns the drivers with a failure that an eviction may not end.
+func findHanging(c *clusterView) sets.Set[string] {
+	drivers := sets.New[string]()
+	for key := range c.verdicts {
+		if f := c.failureOf(key); f.reported && !f.past && c.counts(key.Node) && mayNeedFence(c, f) {
+			drivers.Insert(c.drivers.DriverOf(key.Handle))
+		}
+	}
+	return drivers
+}
+
+func mayNeedFence(c *clusterView, f failure) bool { return f.stalled || f.ofNode || isStuck(c, f.key) }
 
 // nodesByDriver has sorted lists.
 type nodesByDriver map[string][]string

@@ -175,6 +175,7 @@ func (p *planner) decide(m *plannedMove) {
 // admit lets a move begin if the limits allow it. A move counts against the limits once, however many plans repeat it.
 func (p *planner) admit(m *plannedMove) {
 	if !p.passes(m, limitSteps...) {
+		p.cleared.Insert(releaseForNextFailure(p.situation, m)...)
 		return
 	}
 	if p.limiter.IsGranted(m.request) {

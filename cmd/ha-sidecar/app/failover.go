@@ -108,6 +108,7 @@ func (o *Options) policy(drivers volume.Drivers) failover.Policy {
 		policy.MaxSilentNodes = intstr.Parse(share)
 	}
 	policy.StormWindow = health.ConfirmedWithin(o.Health.Interval, o.Health.Confirmations, o.Health.ConfirmAfter)
+	policy.EarlyTrial = !o.given("storm-cooldown")
 	return policy
 }
 

@@ -11,6 +11,9 @@ import (
 // maxPause bounds the pause between two trials, unless the cooldown is longer.
 const maxPause = time.Hour
 
+// EarlyTrialAfter is how long pods whose volumes return errors wait for a limit, before one of them is tried.
+const EarlyTrialAfter = 30 * time.Second
+
 // Breaker is the circuit breaker. The zero value is closed.
 type Breaker struct {
 	// Open is also true while it is half-open.

@@ -21,7 +21,9 @@ type Limits struct {
 	// MaxSilentNodes replaces it for silent nodes, unless it is zero.
 	MaxSilentNodes intstr.IntOrString
 	// Cooldown is the first pause of the open circuit breaker.
-	Cooldown       time.Duration
+	Cooldown time.Duration
+	// EarlyTrial replaces the first pause by EarlyTrialAfter, while all failures are errors on nodes that respond.
+	EarlyTrial     bool
 	HoldOff        time.Duration
 	MovesPerMinute int
 	Backoff        Backoff
@@ -68,6 +70,8 @@ type Observation struct {
 	// StorageMayBeDown has the drivers that report lost paths on several nodes, while that storage is not known to work on
 	// any other node.
 	StorageMayBeDown sets.Set[string]
+	// Hanging has the drivers with a volume that stalls, that its node does not release, or whose node does not respond.
+	Hanging sets.Set[string]
 	// Held are the nodes with the hold's taint.
 	Held []string
 	// Present has the UIDs of the pods and attachments that are still on the failing nodes.

@@ -58,11 +58,30 @@ func (b *Budget) driversOf(volumes []volume.Handle) (drivers []string) {
 func (b *Budget) advanceBreakers() {
 	open := map[string]Breaker{}
 	for _, driver := range b.seen.Drivers {
-		if next := b.ledger.Breakers[driver].next(b.seen.Now, b.limits.Cooldown, b.domainOf(driver), b.trialsUnderWay(driver)); next.Open {
-			open[driver] = next
+		breaker := b.timeFirstTrial(driver, b.ledger.Breakers[driver])
+		breaker = breaker.next(b.seen.Now, b.limits.Cooldown, b.domainOf(driver), b.trialsUnderWay(driver))
+		if breaker.Open {
+			open[driver] = b.timeFirstTrial(driver, breaker) // it may have opened just now
 		}
 	}
 	b.ledger.Breakers = open
+}
+
+// timeFirstTrial sets the end of an open breaker's first pause, by what fails now.
+func (b *Budget) timeFirstTrial(driver string, breaker Breaker) Breaker {
+	if !b.limits.EarlyTrial || breaker.State() != Open || breaker.Failures > 0 {
+		return breaker
+	}
+
+	// A pod that gets errors is down already, and its trial is an eviction. Any other trial may end in a fence.
+	pause := b.limits.Cooldown
+	onlyErrors := len(b.seen.Lost[driver]) > 0 && len(b.seen.Down) == 0 && !b.seen.Hanging.Has(driver)
+	if onlyErrors && breaker.Calm.IsZero() {
+		pause = min(pause, EarlyTrialAfter)
+	}
+
+	breaker.Until = breaker.Since.Add(pause)
+	return breaker
 }
 
 // Strictest returns the circuit breaker that allows the fewest moves.

@@ -174,6 +174,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"replacement delay":    {move.NoProgress.Deadline().After},
 		"suspect time":         {flag("suspect-for"), in("pkg/health/config", "DefaultSuspectMax")},
 		"cooldown":             {flag("storm-cooldown"), in("internal/moving/budget/breaker", "maxPause")},
+		"early trial":          {in("internal/moving/budget/breaker", "EarlyTrialAfter")},
 		"trial timeout":        {in("internal/moving/budget/trials", "TrialTimeout")},
 		"return wait":          {in("internal/moving/budget/machines", "ReturnWithin")},
 		"stall window":         {in("pkg/failover/config", "StormWindow")},

@@ -68,7 +68,7 @@ func TestPodsLeaveDeadMountsAfterAnOutage(t *testing.T) {
 	}
 }
 
-// begin breaks all paths and checks that nothing moves for the given time.
+// begin breaks all paths and checks that nothing moves for the given time, except the early trial of the defaults.
 func (o *outage) begin(ctx context.Context, lasts time.Duration) {
 	o.t.Helper()
 	o.begun = time.Now()
@@ -87,7 +87,16 @@ func (o *outage) begin(ctx context.Context, lasts time.Duration) {
 	case <-ctx.Done():
 		o.t.Fatal(context.Cause(ctx))
 	}
-	for _, db := range o.dbs {
+
+	others := slices.Clone(o.dbs)
+	if *defaults {
+		trial := slices.IndexFunc(others, func(db *database) bool { return db.hasPodEvent("FailoverEvicted", "") })
+		if trial < 0 {
+			o.t.Fatal("no pod was evicted as a trial")
+		}
+		others = slices.Delete(others, trial, trial+1)
+	}
+	for _, db := range others {
 		db.wantUntouched(ctx)
 	}
 }

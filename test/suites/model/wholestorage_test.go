@@ -107,3 +107,32 @@ func TestUnreachableBackendMovesOnlyThePodsThatFailWithIt(t *testing.T) {
 		w.await("no other pod was evicted", 0, func() bool { return w.evictions == 1 })
 	})
 }
+
+func TestVolumesThatFailOnTwoOfThreeNodesWorkAgainInAboutTwoMinutes(t *testing.T) {
+	for _, apart := range []time.Duration{0, 15 * time.Second, time.Minute} {
+		t.Run(apart.String(), func(t *testing.T) {
+			s := withEachFence["detach"]
+			s.nodes = 3
+			s.nodeMonitor = true
+			play(t, s, func(w *world) {
+				w.run(time.Minute)
+				w.each(breakMount, "n1")
+				w.run(apart)
+				w.each(breakMount, "n2")
+
+				failedAt := time.Now()
+				w.await("all pods run", 150*time.Second, w.allRun)
+				t.Logf("all pods run %v after the second failure", time.Since(failedAt))
+			})
+		})
+	}
+}
+
+func TestCooldownThatAUserHasSetAppliesToTheFirstTrial(t *testing.T) {
+	play(t, setup{nodes: 3, defaultLimit: true, flags: []string{"--storm-cooldown=5m"}}, func(w *world) {
+		w.each(breakMount, "n1", "n2")
+		w.run(cooldown)
+		w.wantNothingStopped()
+		w.await("all pods run", 3*time.Minute, w.allRun)
+	})
+}
