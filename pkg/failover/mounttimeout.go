@@ -61,9 +61,14 @@ func checkMountTimeout(s situation, m *plannedMove, vol *member) move.Findings {
 	errs := s.verdicts[vol.key].Mount
 	timeout, isSet := mountTimeout(s.clusterView, vol)
 	failedBefore := hasReturnedToFailedNode(vol) && !errs.NoPlugin
-	worksSince, usedElsewhere := s.useElsewhere(vol)
+	elsewhere, usedElsewhere := s.useElsewhere(vol)
 
-	if usedElsewhere && worksSince.IsZero() {
+	// On a node that has failed before, a peer that runs is enough. It may be waiting for this pod to become Ready.
+	works := !elsewhere.readySince.IsZero()
+	if failedBefore {
+		works = elsewhere.runs
+	}
+	if usedElsewhere && !works {
 		return keepWaitingPod(s, m, "no pod on another node is Ready with a volume of its driver and StorageClass", "check the storage system, and the pod's FailedMount events")
 	}
 
@@ -80,7 +85,7 @@ func checkMountTimeout(s situation, m *plannedMove, vol *member) move.Findings {
 
 	// Only the errors since the storage has worked elsewhere count. After an outage, the kubelets retry up to two minutes
 	// apart, and the first one to succeed would otherwise get the pods of all others evicted.
-	if errs.Last.Sub(move.Latest(errs.First, worksSince)) < timeout {
+	if errs.Last.Sub(move.Latest(errs.First, elsewhere.readySince)) < timeout {
 		return awaitMount(s, m, fmt.Sprintf("its mount has not failed for more than %s while the storage worked on another node", timeout))
 	}
 	return nil

@@ -83,16 +83,17 @@ func (c *clusterView) runsWith(pod *v1.Pod, handle volume.Handle) bool {
 	return !c.isAdverse(volume.Key{Handle: handle, Node: node}) && !c.isAdverse(volume.Key{Handle: handle})
 }
 
-// useElsewhere returns since when a pod on another node has been Ready with the storage of a volume, or zero. used is
-// false if no pod on another node has that storage, or waits for it.
-func (c *clusterView) useElsewhere(vol *member) (readySince time.Time, used bool) {
+// useElsewhere sums up how the other nodes fare with the storage of a volume. used is false if no pod there has that
+// storage, or waits for it.
+func (c *clusterView) useElsewhere(vol *member) (sum storageUse, used bool) {
 	for node, use := range c.usesOf(storageKindOf(vol.pv)) {
 		if node != vol.key.Node {
 			used = true
-			readySince = move.Earlier(readySince, use.readySince)
+			sum.runs = sum.runs || use.runs
+			sum.readySince = move.Earlier(sum.readySince, use.readySince)
 		}
 	}
-	return readySince, used
+	return sum, used
 }
 
 // findFailingStorage returns the drivers that report lost paths on two or more nodes, confirmed or not, while no other

@@ -42,6 +42,19 @@ func TestPodLeavesTheOneNodeWhoseLoginFails(t *testing.T) {
 	})
 }
 
+func TestFirstPeerLeavesANodeOnWhichItsVolumeHasFailedBefore(t *testing.T) {
+	play(t, fifteenNodes(false), func(w *world) {
+		w.do(func() {
+			w.failMountsOf(loginFails, "n1")
+			w.addPeers("db-new", "n1", "n2")
+			fakeapi.Edit(w.api, "", "db-new-0", func(pv *v1.PersistentVolume) {
+				metav1.SetMetaDataAnnotation(&pv.ObjectMeta, volume.AnnotationFailedNodes, "n1")
+			})
+		})
+		w.await("both peers run", 3*time.Minute, w.allRun)
+	})
+}
+
 func TestColdStartWithLateStorageEvictsNothing(t *testing.T) {
 	playWithEachMountRule(t, func(w *world) {
 		w.do(func() {
