@@ -100,7 +100,9 @@ func TestPodsThatABudgetNoLongerHoldsGetANewForecast(t *testing.T) {
 
 // A list of the other pods takes at least a pointer for each, so the allocated bytes show whether a change makes one.
 func TestCostOfAChangeDoesNotGrowWithOtherPods(t *testing.T) {
-	const objects, others, pointer = 50, 1000, 8
+	// With the race detector, sync.Pool drops entries at random, which adds some kilobytes to the check of a selector. A
+	// list of this many pods is far larger than that.
+	const objects, others, pointer = 50, 4000, 8
 	for kind, add := range map[string]func(*fixture, metav1.ObjectMeta){
 		"StatefulSet": func(f *fixture, meta metav1.ObjectMeta) { f.api.Add(&appsv1.StatefulSet{ObjectMeta: meta}) },
 		"budget":      func(f *fixture, meta metav1.ObjectMeta) { f.api.Add(budgetOf(meta.Name)) },
