@@ -15,6 +15,8 @@ const (
 	// createdWithin is how long a pod may lack a successor before any pod of its node may be the cause.
 	// startsWithin is the same for a successor that exists.
 	createdWithin, startsWithin = time.Minute, 2 * time.Minute
+	// operatorActsWithin is how long a live operator may take to replace a pod that the failover has stopped.
+	operatorActsWithin = 30 * time.Second
 	// forgetAfter ends the wait for a successor that may never come. By then Kubernetes evicts the pods itself.
 	forgetAfter = 5 * time.Minute
 )
@@ -67,8 +69,18 @@ func (c *Controller) isAtADeadEnd(p *progress, now time.Time) bool {
 		if now.Sub(p.began) >= timeout {
 			return true
 		}
+
+		// On a node that is only cut off, the pod worked until its fence. So this wait is a cost of the move.
+		awaitsOperator := move.OperatorGroup(old) != "" && c.isGone(old) && !c.hasSuccessor(old)
+		if awaitsOperator && now.Sub(p.since) >= operatorActsWithin {
+			return true
+		}
 	}
 	return false
+}
+
+func (c *Controller) isGone(old *v1.Pod) bool {
+	return !slices.ContainsFunc(c.podsByNode(old.Spec.NodeName), func(pod *v1.Pod) bool { return pod.UID == old.UID })
 }
 
 // hasSuccessor reports whether a pod that is not on the failed node uses one of a pod's claims.

@@ -190,6 +190,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"pod removal wait":     {in(power+"empty", "evictionTimeout"), in(power+"empty", "evictionTimeoutPerPod")},
 		"power reading":        {in(power+"cordon", "readInterval"), in(power+"on", "startCheckInterval")},
 		"device check":         {in(power+"check", "statusInterval"), in(power+"check", "recheckMin"), in(power+"check", "recheckMax")},
+		"first login":          {in(power+"logins", "firstLoginWait")},
 		"login pause":          {in(power+"logins", "slipPause"), in(power+"logins", "refusedPause")},
 		"login timeout":        {in("agents/internal/proxmox/login", "slotTimeout")},
 		"quota grace":          {in(power+"quotas", "stuckAfter")},

@@ -55,7 +55,7 @@ func TestSlowFailoverReplacesNoBystander(t *testing.T) {
 }
 
 func TestOperatorOnTheFailedNodeIsReplacedWithoutAPage(t *testing.T) {
-	for operator, within := range map[string]time.Duration{knownOperator: 90 * time.Second, unknownOperator: 140 * time.Second} {
+	for operator, within := range map[string]time.Duration{knownOperator: 90 * time.Second, unknownOperator: 110 * time.Second} {
 		t.Run(operator, func(t *testing.T) {
 			play(t, withOperator(operator), func(w *world) {
 				w.each(isolate, "n1")
