@@ -104,9 +104,16 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 // isEndedByKubernetes reports whether a pod gets past a dead node without ha-sidecar. Kubernetes evicts a pod after five
 // minutes, which helps a ReplicaSet on a share. It detaches a volume by force six minutes after its last pod is gone.
 func (t *Tracker) isEndedByKubernetes(o *outage) bool {
-	if state, _ := t.stateOf(o.node); state.Ready() || o.kind != status.DeadNode {
+	state, _ := t.stateOf(o.node)
+	if state.Ready() || o.kind != status.DeadNode {
 		return false
 	}
+
+	// No fence is tried for a deleted Node, so a broken attacher would show only after those six minutes.
+	if state.Deleted() && o.isSuccessor {
+		return false
+	}
+
 	volumes := t.reader.VolumesOf(o.pod)
 	if o.isSuccessor {
 		return !slices.ContainsFunc(t.podsOn(o.node), func(old *v1.Pod) bool {

@@ -89,6 +89,7 @@ func (t *Tracker) explainStart(pod *v1.Pod) explanation {
 		return e.because(move.AwaitingAttach, detail)
 	}
 	if len(pod.Status.ContainerStatuses) == 0 {
+		e.uncertain = true // a working kubelet reports a pod at once, even before its volumes are attached
 		return e.because(move.AwaitingKubelet, "the kubelet of node "+node+" has not begun to start the pod")
 	}
 	e.ofWorkload = !move.HasStarted(pod) // as with a missing Secret
