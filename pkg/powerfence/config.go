@@ -56,6 +56,8 @@ type Config struct {
 	MaxFailingNodes intstr.IntOrString
 	// MaxSilentNodes replaces it for nodes whose ports are silent, unless it is zero.
 	MaxSilentNodes intstr.IntOrString
+	// ReconnectTimeout is that of health.Config. The controller only warns if it is too long.
+	ReconnectTimeout time.Duration
 	// Evidence is optional.
 	Evidence Evidence
 	// Namespace holds StopConfigMap, ProofsConfigMap and OffsConfigMap.

@@ -69,23 +69,27 @@ func (c *Controller) Problems() (problems []status.Problem) {
 		add(status.PowerConfigInvalid, "the changed power file is refused, and a pod that restarts cannot start with it: "+*why, "correct the file of --power-config (chart: the Secret of cluster.power.secretName)")
 	}
 	vetoes := t.findVetoes(slices.DeleteFunc(slices.Clone(nodes), c.needsNoRight(t)))
-	return slices.Concat(problems, vetoes, t.findUnverifiedRights(nodes, isSpared), c.findSilentDevices(t), t.file.findLongDelay())
+	delays := slices.Concat(
+		checkDelay("delay in the file of --power-config", t.file.delay),
+		checkDelay("--reconnect-timeout (chart: failover.reconnectTimeout)", c.cfg.ReconnectTimeout),
+	)
+	return slices.Concat(problems, vetoes, t.findUnverifiedRights(nodes, isSpared), c.findSilentDevices(t), delays)
 }
 
 // maxSafeDelay leaves three minutes for a power-off and its retries, before Kubernetes evicts the node's pods by itself.
 const maxSafeDelay = 2 * time.Minute
 
-// findLongDelay warns of a delay during which Kubernetes may start a second writer.
-func (f *file) findLongDelay() []status.Problem {
-	if f.delay <= maxSafeDelay {
+// checkDelay warns of a setting that delays a power-off for so long that Kubernetes may start a second writer.
+func checkDelay(setting string, delay time.Duration) []status.Problem {
+	if delay <= maxSafeDelay {
 		return nil
 	}
 
 	return []status.Problem{{
 		Code:    status.PowerDelayTooLong,
 		Warning: true,
-		Message: fmt.Sprintf("the power file has a delay of %v, and Kubernetes replaces the pods of a Deployment after 5m; if their machine still runs then, a volume such as NFS has two writers", f.delay),
-		Remedy:  fmt.Sprintf("set delay to %v or less in the file of --power-config", maxSafeDelay),
+		Message: fmt.Sprintf("a power-off may wait for %v, and Kubernetes replaces the pods of a Deployment after 5m; if their machine still runs then, a volume such as NFS has two writers", delay),
+		Remedy:  fmt.Sprintf("set %s to %v or less", setting, maxSafeDelay),
 	}}
 }
 

@@ -52,6 +52,7 @@ func buildPowerFence(d deps, c *controllers) (fence, error) {
 		File: d.opts.Cluster.PowerConfig, MaxFailingNodes: d.opts.policy(d.drivers).MaxFailingNodes, Namespace: d.namespace, NodeName: os.Getenv(envNodeName),
 		Planner: planner{c}, InMaintenance: func() []string { return c.decider.InMaintenance() }, Heartbeats: c.monitor, IsLeader: d.leader.IsLeader,
 		MaxSilentNodes: d.opts.policy(d.drivers).MaxSilentNodes, Evidence: c.monitor, NoteDestroyed: c.monitor.NoteDestroyed,
+		ReconnectTimeout: d.opts.Failover.ReconnectTimeout,
 		Reboots:          func() []string { return c.decider.Reboots() },
 		IsParked:         func(node string) bool { return c.decider.IsParked(node) },
 		HasFailedEarlier: func(node string) bool { return c.decider.HasFailedEarlier(node) },

@@ -66,6 +66,13 @@ func TestDelayThatKubernetesMayOvertakeGetsAWarning(t *testing.T) {
 	}
 }
 
+func TestReconnectTimeoutThatKubernetesMayOvertakeGetsAWarning(t *testing.T) {
+	play(t, setup{flags: []string{"--reconnect-timeout=5m"}}, func(w *world) {
+		w.run(time.Minute)
+		w.wantMention(w.problem(status.PowerDelayTooLong), "two writers")
+	})
+}
+
 func TestRightIsUnverifiedUntilOneRebootWithTheAccountHasPassed(t *testing.T) {
 	hideRights := func(w *world) {
 		for _, m := range w.machines {
