@@ -38,7 +38,8 @@ func (n *nodePlan) chooseWays(c *clusterView) {
 			optedOut[u.PV.Name] = cmp.Or(optedOut[u.PV.Name], cutsOff(scope))
 		}
 		if n.anyFenceHits(p) && c.reader().MayVetoFence(p.pod) {
-			n.cutsOff = cmp.Or(n.cutsOff, cutsOff(scope))
+			// A fence of the whole node would also end a pod that can never get its volume back.
+			n.cutsOff = cmp.Or(n.cutsOff, cutsOff(scope), cutsOff(checkTerminatingVolumes(c, p)))
 		}
 	}
 	for _, p := range n.pods {

@@ -10,16 +10,17 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
+func markDeleted(meta *metav1.ObjectMeta) {
+	meta.Finalizers = []string{"example.com/protection"}
+	meta.DeletionTimestamp = new(metav1.Now())
+}
+
 func TestPodWhoseVolumeIsBeingDeletedStays(t *testing.T) {
-	terminate := func(meta *metav1.ObjectMeta) {
-		meta.Finalizers = []string{"example.com/protection"}
-		meta.DeletionTimestamp = new(metav1.Now())
-	}
 	deleteVolume := func(w *world) {
-		fakeapi.Edit(w.api, "", "db-1", func(pv *v1.PersistentVolume) { terminate(&pv.ObjectMeta) })
+		fakeapi.Edit(w.api, "", "db-1", func(pv *v1.PersistentVolume) { markDeleted(&pv.ObjectMeta) })
 	}
 	deleteClaim := func(w *world) {
-		fakeapi.Edit(w.api, namespace, "db-1", func(claim *v1.PersistentVolumeClaim) { terminate(&claim.ObjectMeta) })
+		fakeapi.Edit(w.api, namespace, "db-1", func(claim *v1.PersistentVolumeClaim) { markDeleted(&claim.ObjectMeta) })
 	}
 
 	for name, tc := range map[string]struct {
@@ -45,4 +46,21 @@ func TestPodWhoseVolumeIsBeingDeletedStays(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestMachineStaysOnForANeighbourWhoseVolumeIsBeingDeleted(t *testing.T) {
+	play(t, withEachFence["power"], func(w *world) {
+		w.do(func() {
+			w.addWorkload("db-neighbour", "n1", blockDriver)
+			fakeapi.Edit(w.api, "", "db-1", func(pv *v1.PersistentVolume) { markDeleted(&pv.ObjectMeta) })
+		})
+		w.run(time.Minute)
+		w.wantMention(w.forecast("db-neighbour").DeadNode, "is being deleted")
+
+		w.each(isolate, "n1")
+		w.run(3 * time.Minute)
+		w.wantNothingStopped()
+
+		w.await("the neighbour moves once Kubernetes has evicted both", 4*time.Minute, func() bool { return w.runsWell("db-neighbour") })
+	})
 }
