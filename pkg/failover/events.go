@@ -240,6 +240,9 @@ func (r *reporter) reportBreaker(object *v1.ObjectReference, status Brake) {
 	r.state = status.State
 	failing := fmt.Sprintf("%d of %d nodes with a covered driver fail, %d may (--max-failing-nodes): %s",
 		len(status.Failing), status.Carriers, status.Limit, text.Names(status.Failing))
+	if before == BreakerClosed && len(status.Failing) <= status.Limit {
+		failing += ", but too few other nodes are known to work with their storage"
+	}
 	if len(status.Drivers) > 0 {
 		failing = "For the volumes of " + text.Names(status.Drivers) + ", " + failing
 	}

@@ -40,6 +40,7 @@ var limitSteps = []step{
 	ask((*budget.Budget).CheckBreaker),
 	ask((*budget.Budget).CheckHoldOff),
 	whileAllowed(checkTrialIsHarmless),
+	whileAllowed(checkEvictionIsWorthItsLoss),
 	whileAllowed(checkHeldDestinations),
 	whileAllowed(checkHeldNodes),
 	whileAllowed(checkLastNode),

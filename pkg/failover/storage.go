@@ -185,3 +185,24 @@ func checkTrialIsHarmless(s situation, m *plannedMove) move.Findings {
 	}
 	return nil
 }
+
+// checkEvictionIsWorthItsLoss keeps a Job's pod, or one with an ephemeral volume, while pods on other nodes wait for its
+// storage and none runs with it. Failed trials leave few nodes with a mounted volume, so a long outage closes the breaker.
+func checkEvictionIsWorthItsLoss(s situation, m *plannedMove) move.Findings {
+	if !m.node.state.Responds() {
+		return nil
+	}
+
+	failsElsewhere := func(vol *member) bool {
+		elsewhere, used := s.useElsewhere(vol)
+		return vol.key == m.cause.key && used && !elsewhere.runs
+	}
+	for _, p := range m.pods {
+		loss := move.LossByEviction(p.pod)
+		if loss == "" || p.pod.DeletionTimestamp != nil || !slices.ContainsFunc(m.volumes, failsElsewhere) {
+			continue
+		}
+		return move.Findings{{Reason: move.StormSuspected, Detail: "no pod on another node runs with this storage either, and " + loss, Remedy: "check the storage system"}}
+	}
+	return nil
+}

@@ -87,6 +87,18 @@ func TestTrialCostsNoJobAndNoEphemeralVolume(t *testing.T) {
 	})
 }
 
+func TestOutageThatOutlastsTheBreakerCostsNoEphemeralVolume(t *testing.T) {
+	play(t, fifteenNodes(true, "db-3"), func(w *world) {
+		w.do(func() { w.addEphemeralUser("db-scratch", "n2") })
+		w.run(time.Minute)
+
+		w.do(func() { w.setStorage(storageFails) })
+		w.run(30 * time.Minute)
+		w.await("no volume was deleted", 0, func() bool { return len(w.deletedVolumes) == 0 })
+		w.wantMention(w.outageOf("db-scratch"), "check the storage system", "Pages:true")
+	})
+}
+
 func TestUnreachableBackendMovesOnlyThePodsThatFailWithIt(t *testing.T) {
 	play(t, withEachFence["detach"], func(w *world) {
 		w.do(func() {
