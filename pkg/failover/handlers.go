@@ -20,6 +20,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -40,6 +41,8 @@ type trigger struct {
 	stranded atomic.Bool
 	// unused is true if it found a failing volume without a pod, which is freed once a successor waits for it.
 	unused atomic.Bool
+	// awaitsOrdinal is true while a move waits for another pod of a StatefulSet to become Ready.
+	awaitsOrdinal atomic.Bool
 	// delayed is true while the timer for capacityDelay runs.
 	delayed atomic.Bool
 }
@@ -108,7 +111,8 @@ func (t *trigger) onChange(before, after any) {
 		relevant = !onlyHeartbeat(before, after)
 	case *v1.Pod:
 		maySucceed := t.unused.Load() && waitsOnNode(obj) && len(kube.ClaimNames(obj)) > 0
-		relevant = nodes[obj.Spec.NodeName] || maySucceed
+		mayBeAwaited := t.awaitsOrdinal.Load() && move.IsOwnedBy(obj, "StatefulSet") && move.IsReady(obj)
+		relevant = nodes[obj.Spec.NodeName] || maySucceed || mayBeAwaited
 	case *storagev1.VolumeAttachment:
 		relevant = nodes[obj.Spec.NodeName]
 	}
@@ -149,6 +153,9 @@ func (t *trigger) watch(d Decision) {
 	t.stranded.Store(hasReason(d, CodeNowhereToGo, CodePodAffinity))
 	if unused := hasReason(d, CodeNoUser); t.unused.Swap(unused) != unused {
 		t.fire() // the decision may have missed the successor
+	}
+	if awaits := hasReason(d, Code(move.NoSuccessor)); t.awaitsOrdinal.Swap(awaits) != awaits {
+		t.fire() // the lower ordinal may have become Ready meanwhile
 	}
 	if len(d.Answers) == 0 {
 		t.nodes.Store(nil)

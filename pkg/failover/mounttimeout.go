@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	v1 "k8s.io/api/core/v1"
 	volumehelpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -41,10 +40,6 @@ func checkMountEvictionIsHarmless(s situation, m *plannedMove) move.Findings {
 		}
 	}
 	return nil
-}
-
-func (c *clusterView) lowerOrdinalDown(pod *v1.Pod) string {
-	return move.LowerOrdinalDown(c.StatefulSets[move.StatefulSetOf(pod)], pod, c.podNamed)
 }
 
 // checkMountTimeouts requires that each volume which fails to mount calls for another node.

@@ -165,6 +165,12 @@ func (p *planner) decide(m *plannedMove) {
 	if !p.passes(m, safetySteps...) {
 		return
 	}
+
+	// A forecast is kept until its own node changes, so the survey adds this obstacle to it.
+	if !p.skipsDelays && !p.passes(m, checkLowerOrdinals) {
+		return
+	}
+
 	if m.node.needsMachineOff() {
 		p.orderMachineOff(m)
 	} else {

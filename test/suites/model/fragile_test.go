@@ -19,6 +19,8 @@ type fragileWorkloads struct {
 	jobs []*job
 	// peerSets has the names of the pods of each StatefulSet that needs a quorum.
 	peerSets [][]string
+	// hadQuorumAt has when each of those pods last saw a quorum.
+	hadQuorumAt map[string]time.Time
 
 	// failedJobs has the Jobs that have lost their pod.
 	failedJobs []string
@@ -171,6 +173,9 @@ func (w *world) findNodeWithoutPeer(template *v1.Pod) string {
 	return ""
 }
 
+// probeFailsAfter is the time of three failed probes, at the shortest period that Kubernetes allows.
+const probeFailsAfter = 3 * time.Second
+
 // probePeers is the readiness probe of a running pod that needs its peers.
 func (w *world) probePeers(name string) {
 	peers := w.peersOf(name)
@@ -186,7 +191,12 @@ func (w *world) probePeers(name string) {
 	}
 
 	hasQuorum := 2*running > len(peers)
-	if saysReady(w.pods[name]) == hasQuorum {
+	if hasQuorum {
+		w.hadQuorumAt[name] = time.Now()
+	}
+
+	isUnnoticed := !hasQuorum && time.Since(w.hadQuorumAt[name]) < probeFailsAfter
+	if isUnnoticed || saysReady(w.pods[name]) == hasQuorum {
 		return
 	}
 

@@ -229,6 +229,7 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 			attaching: sets.New[types.UID](), evicting: sets.New[types.UID](), forced: sets.New[types.UID](), servedAt: map[member]time.Time{},
 			unwantedSince: map[types.UID]time.Time{}, unwanted: map[string]bool{}, ownFaults: map[string]ownFault{},
 			slowMounts: map[string]slowMount{}, workloadNamespace: namespace,
+			fragileWorkloads: fragileWorkloads{hadQuorumAt: map[string]time.Time{}},
 		}
 		w.storage, w.api.Special = newStorage(w), w.serveSpecially
 		if s.olderSidecar {

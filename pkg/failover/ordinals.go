@@ -1,0 +1,63 @@
+package failover
+
+import (
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+)
+
+// By default, a StatefulSet recreates a pod only while all its pods with a lower ordinal are Ready. If one of those is
+// unready because it needs the failed pod, as a replica needs its primary, a deletion would keep both down for good.
+
+// checkLowerOrdinals delays a move while none of its pods would get a successor.
+func checkLowerOrdinals(s situation, m *plannedMove) (findings move.Findings) {
+	// Kubernetes itself deletes the pods of a machine that is declared off, and a move that has begun must end.
+	if m.node.isOff() || s.limiter.IsGranted(m.request) {
+		return nil
+	}
+
+	// A move that a circuit breaker stops anyway should name the mass failure.
+	if !m.node.needsMachineOff() && !s.limiter.CheckBreaker(m.request).Allow() {
+		return nil
+	}
+
+	for _, p := range m.pods {
+		lower := s.unreadyLowerOrdinalElsewhere(p.pod)
+		if lower == nil {
+			return nil
+		}
+
+		findings = move.Findings{{
+			Reason: move.NoSuccessor,
+			Detail: "the StatefulSet would create no successor until pod " + move.PodName(lower) + " is Ready (podManagementPolicy: OrderedReady)",
+			Remedy: "bring pod " + move.PodName(lower) + " back first; if it waits for this pod, repair node " + m.node.name + ", and do not delete either pod",
+		}}
+	}
+	return findings
+}
+
+// unreadyLowerOrdinalElsewhere returns the pod on another, working node that keeps this one from being recreated, or nil.
+func (c *clusterView) unreadyLowerOrdinalElsewhere(pod *v1.Pod) *v1.Pod {
+	name := c.lowerOrdinalDown(pod)
+	if name == "" || kube.Finished(pod) {
+		return nil
+	}
+
+	// A lower ordinal that has failed too is being replaced. Both volumes are freed at once, so that the waits do not add up.
+	lower := c.podNamed(types.NamespacedName{Namespace: pod.Namespace, Name: name})
+	if lower == nil || lower.DeletionTimestamp != nil || lower.Spec.NodeName == pod.Spec.NodeName {
+		return nil
+	}
+	if c.stateOf(lower.Spec.NodeName).Phase() != nodestate.Up {
+		return nil
+	}
+	return lower
+}
+
+// lowerOrdinalDown returns the name of the pod that keeps a StatefulSet from recreating this one, or "".
+func (c *clusterView) lowerOrdinalDown(pod *v1.Pod) string {
+	return move.LowerOrdinalDown(c.StatefulSets[move.StatefulSetOf(pod)], pod, c.podNamed)
+}

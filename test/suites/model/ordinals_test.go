@@ -1,0 +1,55 @@
+package model
+
+import (
+	"testing"
+	"time"
+)
+
+func TestPeersStayWhileTheirLowerOrdinalLacksItsQuorum(t *testing.T) {
+	for name, tc := range map[string]struct {
+		fence string
+		fault fault
+	}{
+		"pulled cords, and a storage fence": {"detach", nodeFaults["a pulled cord"]},
+		"shutdowns, and the power fence":    {"power", nodeFaults["a shutdown"]},
+		"shutdowns, and both fences":        {"both", nodeFaults["a shutdown"]},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := withEachFence[tc.fence]
+			s.nodes = 12
+			s.nodeMonitor = true
+			s.prepare = func(w *world) {
+				w.keepWorkloads("db-0")
+				w.addPeers("db-peers", "n1", "n2", "n3")
+			}
+
+			play(t, s, func(w *world) {
+				w.run(time.Minute)
+				w.each(func(m *machine) { tc.fault.begin(w, m) }, "n2", "n3")
+				w.run(3 * time.Minute)
+				w.wantMention(w.outageOf("db-peers-1"), "db-peers-0 is Ready", "Pages:true")
+
+				w.each(func(m *machine) { tc.fault.end(w, m) }, "n2", "n3")
+				w.await("all pods are Ready", 2*time.Minute, w.allAreReady)
+			})
+		})
+	}
+}
+
+func TestPodMovesAsSoonAsItsLowerOrdinalIsReady(t *testing.T) {
+	s := withEachFence["detach"]
+	s.prepare = func(w *world) { w.addReplicas("db-set", "n1", "n2") }
+
+	play(t, s, func(w *world) {
+		w.do(func() {
+			w.slowMounts["db-set-0"] = slowMount{stage: 100 * time.Second}
+			w.terminatePodOf("db-set-0")
+		})
+		w.each(isolate, "n2")
+		w.run(monitorGrace + 20*time.Second)
+		w.await("the pod has stayed", 0, func() bool { return w.pods["db-set-1"] != nil })
+
+		w.await("the lower ordinal is Ready", time.Minute, func() bool { return w.isReady("db-set-0") })
+		w.await("all pods run", 8*time.Second, w.allRun)
+	})
+}
