@@ -115,12 +115,13 @@ func (d *day) allowRelease(m *machine, workload string, lasts time.Duration) {
 	}})
 }
 
-// allowTrial lets the circuit breaker of a driver move one pod.
+// allowTrial lets the circuit breaker of a driver move the pods of one volume off one node.
 func (d *day) allowTrial(driver string, from, until time.Time) {
 	trial := &cost{name: "trial", from: from, until: until, sparesFragile: true}
 	trial.covers = func(i intervention) bool {
 		if len(trial.paid) > 0 {
-			return i.workload == trial.paid[0].workload && i.machine == trial.paid[0].machine
+			first := trial.paid[0]
+			return i.machine == first.machine && i.workload != "" && volumeOf(d.templateOf(i.workload)) == volumeOf(d.templateOf(first.workload))
 		}
 		return i.kind == evicts && i.workload != "" && driverOf(i.workload) == driver
 	}

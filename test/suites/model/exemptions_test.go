@@ -1,10 +1,12 @@
 package model
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
@@ -22,6 +24,8 @@ type exemption string
 const (
 	// lowerOrdinalIsDown depends on the exemptions of other pods.
 	lowerOrdinalIsDown exemption = "lowerOrdinalIsDown"
+	// newNodeFails is for a pod that has left a failed node, and has been unlucky with the next one.
+	newNodeFails exemption = "newNodeFailsToo"
 	// endsWithItsPod is for a Job or an ephemeral volume whose pod leaves a failed node. It excuses no downtime.
 	endsWithItsPod exemption = "jobOrVolumeEndsWithItsPod"
 )
@@ -51,10 +55,15 @@ type causes struct {
 	staysOff bool
 	// struckAt has when each workload was last on a node that failed, until the workload has recovered.
 	struckAt map[string]time.Time
+	// firstStruckOn has the first node that failed under each workload.
+	firstStruckOn map[string]string
 }
 
 func newCauses(w *world) *causes {
-	return &causes{world: w, faulty: sets.New[string](), deleted: sets.New[string](), struckAt: map[string]time.Time{}}
+	return &causes{
+		world: w, faulty: sets.New[string](), deleted: sets.New[string](),
+		struckAt: map[string]time.Time{}, firstStruckOn: map[string]string{},
+	}
 }
 
 // fails reports whether a node has a fault of the history that no reboot has cured, or is off and cannot be started.
@@ -73,22 +82,24 @@ func (c *causes) fails(node string) bool {
 	return ails && c.faulty.Has(node)
 }
 
-// isOnFailingNode also counts the node to which the workload's volume is still attached.
-func (c *causes) isOnFailingNode(workload string) bool {
+// failingNodeOf returns the failing node that has a workload's pod or its attachment, or "".
+func (c *causes) failingNodeOf(workload string) string {
 	if pod := c.podOf(workload); pod != nil && c.fails(pod.Spec.NodeName) {
-		return true
+		return pod.Spec.NodeName
 	}
-
-	attachment := c.attachments[workload]
-	return attachment != nil && c.fails(attachment.Spec.NodeName)
+	if attachment := c.attachments[workload]; attachment != nil && c.fails(attachment.Spec.NodeName) {
+		return attachment.Spec.NodeName
+	}
+	return ""
 }
 
 // noteStrikes updates struckAt. It must run each second.
 func (c *causes) noteStrikes() {
 	for _, template := range c.allWorkloads() {
 		name := template.Name
-		if c.isOnFailingNode(name) {
+		if node := c.failingNodeOf(name); node != "" {
 			c.struckAt[name] = time.Now()
+			c.firstStruckOn[name] = cmp.Or(c.firstStruckOn[name], node)
 			continue
 		}
 
@@ -114,7 +125,27 @@ func (c *causes) exemptionOf(workload string) exemption {
 	if c.wasStruck(workload) && c.awaitsLowerOrdinal(workload) {
 		return lowerOrdinalIsDown
 	}
-	return c.directExemptionOf(workload)
+	if e := c.directExemptionOf(workload); e != "" {
+		return e
+	}
+	if c.hasMovedToFailingNode(workload) {
+		return newNodeFails
+	}
+	return ""
+}
+
+// hasMovedToFailingNode reports whether a workload has left a failed node, and the history now keeps it down on another.
+func (c *causes) hasMovedToFailingNode(workload string) bool {
+	node := c.failingNodeOf(workload)
+	if pod := c.podOf(workload); node == "" && pod != nil && pod.Spec.NodeName != "" {
+		cannotRestart := c.machine(pod.Spec.NodeName).mute || c.isMounting(workload)
+		if cannotRestart && pod.Status.Phase == v1.PodRunning {
+			node = pod.Spec.NodeName
+		}
+	}
+
+	first := c.firstStruckOn[workload]
+	return first != "" && node != "" && node != first
 }
 
 func (c *causes) directExemptionOf(workload string) exemption {
@@ -142,7 +173,7 @@ func (c *causes) awaitsLowerOrdinal(workload string) bool {
 		if earlier.OwnerReferences[0].UID != template.OwnerReferences[0].UID {
 			continue
 		}
-		if c.isOnFailingNode(earlier.Name) || c.directExemptionOf(earlier.Name) != "" {
+		if c.failingNodeOf(earlier.Name) != "" || c.isMounting(earlier.Name) || c.directExemptionOf(earlier.Name) != "" {
 			return true
 		}
 	}
@@ -155,9 +186,15 @@ func (c *causes) awaitsStorageAPI(workload string) bool {
 		return false
 	}
 
+	// The only node that fits the pod stays held until all its fences have ended.
+	for _, other := range c.attachments {
+		if other.Spec.NodeName == c.awaitedNode(workload) && volume.Fenced(other) && c.attacherFailsFor(other) {
+			return true
+		}
+	}
+
 	attachment := c.attachments[workload]
-	backsOff := attachment != nil && time.Now().Before(c.attacher.backoffs[attachment.UID].until)
-	if !c.attacher.fails && !backsOff {
+	if !c.attacherFailsFor(attachment) {
 		return false
 	}
 	if attachment == nil || !attachment.Status.Attached {
@@ -168,6 +205,11 @@ func (c *causes) awaitsStorageAPI(workload string) bool {
 	m := c.machine(attachment.Spec.NodeName)
 	evicted := attachment.DeletionTimestamp != nil && !volume.Fenced(attachment)
 	return evicted || !m.on || m.boots > 0
+}
+
+func (c *causes) attacherFailsFor(attachment *storagev1.VolumeAttachment) bool {
+	backsOff := attachment != nil && time.Now().Before(c.attacher.backoffs[attachment.UID].until)
+	return c.attacher.fails || backsOff
 }
 
 func (c *causes) awaitsFinalizer(workload string) bool {

@@ -64,10 +64,11 @@ func (w *world) checkOperation(op operation) {
 	}
 }
 
-// mayStayBound reports whether a pod was deleted by force or created under the taint, or has no volume and has had its
-// time to leave.
+// mayStayBound reports whether a pod has ended, was deleted by force or created under the taint, or has no volume and
+// has had its time to leave.
 func (w *world) mayStayBound(pod *v1.Pod) bool {
-	if pod.DeletionTimestamp != nil && *pod.DeletionGracePeriodSeconds == 0 {
+	forced := pod.DeletionTimestamp != nil && *pod.DeletionGracePeriodSeconds == 0
+	if forced || pod.Status.Phase == v1.PodFailed || pod.Status.Phase == v1.PodSucceeded {
 		return true // no kubelet starts it
 	}
 	taints := w.nodes[pod.Spec.NodeName].Spec.Taints

@@ -151,7 +151,7 @@ func (e exemption) total() string { return "exemption/" + string(e) }
 
 // newExemptionTotals has a zero for each exemption, so that one that is never used is printed too.
 func newExemptionTotals() map[string]int {
-	totals := map[string]int{lowerOrdinalIsDown.total(): 0, endsWithItsPod.total(): 0}
+	totals := map[string]int{lowerOrdinalIsDown.total(): 0, newNodeFails.total(): 0, endsWithItsPod.total(): 0}
 	for _, e := range directExemptions {
 		totals[e.name.total()] = 0
 	}
