@@ -139,6 +139,28 @@ func (f twoFailures) timeRescue(w *world, node, failure string) time.Duration {
 	return time.Since(began)
 }
 
+// mayBeASeries reports whether the second rescue would switch off a machine that still answers, while the first one is not
+// back from its own power-off. Both then count towards the limit.
+func (f twoFailures) mayBeASeries(w *world) (isSeries bool) {
+	w.do(func() {
+		isNotBack := w.count("off") > 0 && w.nodes[firstToFail] != nil && !w.machine(firstToFail).responds()
+		isSeries = f.fence == "power" && f.second == "loses its kubelet" && isNotBack
+	})
+	return isSeries
+}
+
+func (w *world) wantRescueOrEndOfSeries(within time.Duration) {
+	w.each(w.renew, secondToFail)
+	w.each(stopKubelet, secondToFail)
+	w.run(within)
+
+	var rescued bool
+	w.do(func() { rescued = w.disksRun() })
+	if !rescued {
+		w.wantMention(w.status().Instance.Outages, "not back from a power fence", "Pages:true")
+	}
+}
+
 func TestSecondFailures(t *testing.T) {
 	totals := map[string]int{}
 	for seed := *firstSeed; seed < *firstSeed+*histories; seed++ {
@@ -154,6 +176,12 @@ func TestSecondFailures(t *testing.T) {
 				w.spreadRenewals()
 				fates[f.fate].play(w, w.machine(firstToFail), func() { f.timeRescue(w, firstToFail, f.first) })
 				w.run(f.pause)
+				if f.mayBeASeries(w) {
+					totals["secondFailuresInASeries"]++
+					w.wantRescueOrEndOfSeries(untouched + renewInterval)
+					return
+				}
+
 				took := f.timeRescue(w, secondToFail, f.second)
 				if took > untouched+renewInterval {
 					w.t.Errorf("the rescue takes %v, and %v in an untouched cluster (%v)", took, untouched, f)
