@@ -144,7 +144,6 @@ func New(cfg Config) (*Monitor, error) {
 		changed:     make(chan struct{}, 1),
 	}
 	m.tracker.inUse, m.tracker.isCutOff = m.inUse, m.isCutOff
-	m.unfinishedMounts = sets.New[volume.Key]()
 	m.eventReporter = &eventReporter{notReady: m.nodeNotReady}
 	for _, informer := range m.informers() {
 		m.synced = append(m.synced, informer.HasSynced)
@@ -253,6 +252,7 @@ func (m *Monitor) loop(ctx context.Context) {
 	now := m.cfg.Clock.Now()
 	m.syncQueued(ctx, now)
 	m.restore(ctx, now)
+	m.inheritMounts()
 	m.publish(ctx, true)
 	timer := m.cfg.Clock.NewTimer(m.untilNext())
 	defer timer.Stop()

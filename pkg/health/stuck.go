@@ -31,10 +31,11 @@ func stuckOrigin(node string) origin { return origin{source: volume.SourceStuck,
 type stuckVolume struct{ since, notReadySince time.Time }
 
 func (s stuckVolume) isOverdue(now time.Time) bool {
-	if !s.notReadySince.IsZero() && now.Sub(s.notReadySince) >= move.NotReadyStopping.Deadline().After {
-		return true
-	}
-	return now.Sub(s.since) >= move.Unmounting.Deadline().After
+	return s.isOnBrokenNode(now) || now.Sub(s.since) >= move.Unmounting.Deadline().After
+}
+
+func (s stuckVolume) isOnBrokenNode(now time.Time) bool {
+	return !s.notReadySince.IsZero() && now.Sub(s.notReadySince) >= move.NotReadyStopping.Deadline().After
 }
 
 // checkStuck reports the volumes that are overdue, and ends the reports of the others.
@@ -54,8 +55,9 @@ func (m *Monitor) checkStuck(now time.Time) {
 		}
 		m.stuck[key] = s
 
-		// A fence would take the disk away in the middle of an fsck. A node that is cut off has lost it already.
-		isSpared := m.mayStillBeMounting(key) && !m.isCutOff(key.Node)
+		// A fence would take the disk away in the middle of an fsck. A node that is cut off has lost it already,
+		// and one that stays not Ready has failed whatever its mounts do.
+		isSpared := m.mayStillBeMounting(key) && !m.isCutOff(key.Node) && !s.isOnBrokenNode(now)
 		if s.isOverdue(now) && !isSpared {
 			readings[key.Node] = append(readings[key.Node], stuckReading(key, now))
 		}
@@ -67,6 +69,16 @@ func (m *Monitor) checkStuck(now time.Time) {
 	for node := range nodes {
 		m.tracker.observeObject(stuckOrigin(node), readings[node], now)
 	}
+}
+
+// inheritMounts assumes the worst of each mount that no pod shows to be complete, since a new leader has not seen it begin.
+func (m *Monitor) inheritMounts() {
+	m.unfinishedMounts = sets.New[volume.Key]()
+	for _, at := range m.attachments.byName {
+		m.unfinishedMounts.Insert(at.key)
+	}
+
+	m.updateUnfinishedMounts()
 }
 
 // updateUnfinishedMounts notes the volumes that a kubelet has begun to mount. Each stays noted, also after its pod was
@@ -99,7 +111,6 @@ func (m *Monitor) updateUnfinishedMounts() {
 }
 
 // mayStillBeMounting reports whether a node may be checking or creating a volume's filesystem, or changing its owner.
-// A new leader knows that only of the mounts that have been recorded as failing.
 func (m *Monitor) mayStillBeMounting(key volume.Key) bool {
 	return m.unfinishedMounts.Has(key) || slices.ContainsFunc(m.volumes.of(key.Handle), func(name string) bool {
 		pv := m.listers.persistentVolume(name)
