@@ -59,7 +59,7 @@ func checkMountTimeout(s situation, m *plannedMove, vol *member) move.Findings {
 	elsewhere, usedElsewhere := s.useElsewhere(vol)
 
 	// On a node that has failed before, a peer that runs is enough. It may be waiting for this pod to become Ready.
-	works := !elsewhere.readySince.IsZero()
+	works := !elsewhere.worksSince.IsZero()
 	if failedBefore {
 		works = elsewhere.runs
 	}
@@ -80,7 +80,7 @@ func checkMountTimeout(s situation, m *plannedMove, vol *member) move.Findings {
 
 	// Only the errors since the storage has worked elsewhere count. After an outage, the kubelets retry up to two minutes
 	// apart, and the first one to succeed would otherwise get the pods of all others evicted.
-	if errs.Last.Sub(move.Latest(errs.First, elsewhere.readySince)) < timeout {
+	if errs.Last.Sub(move.Latest(errs.First, elsewhere.worksSince)) < timeout {
 		return awaitMount(s, m, fmt.Sprintf("its mount has not failed for more than %s while the storage worked on another node", timeout))
 	}
 	return nil

@@ -1,6 +1,8 @@
 package failover
 
 import (
+	"time"
+
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -12,21 +14,14 @@ import (
 // By default, a StatefulSet recreates a pod only while all its pods with a lower ordinal are Ready. If one of those is
 // unready because it needs the failed pod, as a replica needs its primary, a deletion would keep both down for good.
 
+// failureShowsWithin is how much later than a pod's peers ha-sidecar may learn of its failure.
+const failureShowsWithin = 3 * time.Minute
+
 // checkLowerOrdinals delays a move while none of its pods would get a successor.
 func checkLowerOrdinals(s situation, m *plannedMove) (findings move.Findings) {
-	// Kubernetes itself deletes the pods of a machine that is declared off, and a move that has begun must end.
-	if m.node.isOff() || s.limiter.IsGranted(m.request) {
-		return nil
-	}
-
-	// A move that a circuit breaker stops anyway should name the mass failure.
-	if !m.node.needsMachineOff() && !s.limiter.CheckBreaker(m.request).Allow() {
-		return nil
-	}
-
 	for _, p := range m.pods {
 		lower := s.unreadyLowerOrdinalElsewhere(p.pod)
-		if lower == nil {
+		if lower == nil || hasFaultOfItsOwn(lower, m.cause) {
 			return nil
 		}
 
@@ -37,6 +32,12 @@ func checkLowerOrdinals(s situation, m *plannedMove) (findings move.Findings) {
 		}}
 	}
 	return findings
+}
+
+// hasFaultOfItsOwn reports whether a pod was unready long before another pod's failure, so that it does not wait for that
+// pod. It may stay so for days, and the failed node would use up the limit all that time.
+func hasFaultOfItsOwn(pod *v1.Pod, other failure) bool {
+	return !move.WaitsForMounts(pod) && other.since.Sub(move.ReadyChangedAt(pod)) > failureShowsWithin
 }
 
 // unreadyLowerOrdinalElsewhere returns the pod on another, working node that keeps this one from being recreated, or nil.

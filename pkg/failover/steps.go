@@ -35,12 +35,17 @@ var safetySteps = []step{
 	whileAllowed(noteUnchecked),
 }
 
+// harmSteps ask whether the pods would lose more by the move than by waiting, judged by the pods on other nodes.
+var harmSteps = []step{
+	checkLowerOrdinals,
+	checkEvictionIsWorthItsLoss,
+}
+
 // limitSteps ask whether the move may begin now.
 var limitSteps = []step{
 	ask((*budget.Budget).CheckBreaker),
 	ask((*budget.Budget).CheckHoldOff),
 	whileAllowed(checkTrialIsHarmless),
-	whileAllowed(checkEvictionIsWorthItsLoss),
 	whileAllowed(checkHeldDestinations),
 	whileAllowed(checkHeldNodes),
 	whileAllowed(checkLastNode),

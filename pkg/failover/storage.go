@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	volumehelpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -32,9 +34,8 @@ func storageKindOf(pv *v1.PersistentVolume) storageKind {
 type storageUse struct {
 	// runs is true if a pod runs with a volume that is not reported to fail.
 	runs bool
-	// readySince is the earliest time since which a pod has been Ready with a volume that is not reported to fail. It is
-	// zero if there is no such pod.
-	readySince time.Time
+	// worksSince is the earliest time since which such a pod has shown that its volume works, or zero.
+	worksSince time.Time
 }
 
 // usesOf has an entry for each node on which a pod has, or waits for, a volume of one kind.
@@ -60,22 +61,39 @@ func (c *clusterView) addUses(uses map[string]storageUse, pv *v1.PersistentVolum
 			continue
 		}
 
+		// A program that exits beside a sound mount shows neither that the storage works nor that it fails.
+		runs := c.hasSoundMount(pod, handle)
+		if runs && !move.Runs(pod) {
+			continue
+		}
+
 		use := uses[node]
-		runs := c.runsWith(pod, handle)
-		use.runs = use.runs || runs
-		if runs && move.IsReady(pod) {
-			use.readySince = move.Earlier(use.readySince, move.ReadyChangedAt(pod))
+		if runs {
+			use.runs = true
+			use.worksSince = move.Earlier(use.worksSince, c.worksSince(pod))
 		}
 		uses[node] = use
 	}
 }
 
-// runsWith reports whether a pod runs, and no source reports that its volume fails.
-func (c *clusterView) runsWith(pod *v1.Pod, handle volume.Handle) bool {
+// worksSince returns the time since which a running pod shows that its volume works, or zero.
+func (c *clusterView) worksSince(pod *v1.Pod) time.Time {
+	// A pod that is not Ready may hang on its volume, or only wait for a peer. A node monitor tells the two apart.
+	isMonitored := c.IsMonitored != nil && c.IsMonitored(pod.Spec.NodeName)
+	if !move.IsReady(pod) && !isMonitored {
+		return time.Time{}
+	}
+
+	mountedAt := kube.ConditionOf(pod, v1.PodReadyToStartContainers).LastTransitionTime.Time
+	return move.Latest(mountedAt, move.ReadyChangedAt(pod))
+}
+
+// hasSoundMount reports whether a pod has mounted its volume, and no source reports that the volume fails.
+func (c *clusterView) hasSoundMount(pod *v1.Pod, handle volume.Handle) bool {
 	node := pod.Spec.NodeName
 
 	// A node that has lost its power leaves the last status of its pods behind.
-	if c.stateOf(node).Phase() != nodestate.Up || !move.Runs(pod) {
+	if c.stateOf(node).Phase() != nodestate.Up || move.WaitsForMounts(pod) {
 		return false
 	}
 
@@ -90,7 +108,7 @@ func (c *clusterView) useElsewhere(vol *member) (sum storageUse, used bool) {
 		if node != vol.key.Node {
 			used = true
 			sum.runs = sum.runs || use.runs
-			sum.readySince = move.Earlier(sum.readySince, use.readySince)
+			sum.worksSince = move.Earlier(sum.worksSince, use.worksSince)
 		}
 	}
 	return sum, used
@@ -186,23 +204,35 @@ func checkTrialIsHarmless(s situation, m *plannedMove) move.Findings {
 	return nil
 }
 
-// checkEvictionIsWorthItsLoss keeps a Job's pod, or one with an ephemeral volume, while pods on other nodes wait for its
-// storage and none runs with it. Failed trials leave few nodes with a mounted volume, so a long outage closes the breaker.
+// checkEvictionIsWorthItsLoss keeps a Job's pod, or one with an ephemeral volume, while no pod on another node runs with
+// its storage. The circuit breaker does not cover that, because it needs two nodes with a mounted volume.
 func checkEvictionIsWorthItsLoss(s situation, m *plannedMove) move.Findings {
-	if !m.node.state.Responds() {
+	var loss string
+	for _, p := range m.pods {
+		if p.pod.DeletionTimestamp == nil && !kube.Finished(p.pod) {
+			loss = cmp.Or(loss, move.LossByEviction(p.pod))
+		}
+	}
+
+	failing := slices.IndexFunc(m.volumes, func(vol *member) bool { return vol.key == m.cause.key })
+	if loss == "" || failing < 0 || !m.node.state.Responds() || s.limiter.Domain().Limit == budget.NoLimit {
 		return nil
 	}
 
-	failsElsewhere := func(vol *member) bool {
-		elsewhere, used := s.useElsewhere(vol)
-		return vol.key == m.cause.key && used && !elsewhere.runs
+	elsewhere, used := s.useElsewhere(m.volumes[failing])
+	if elsewhere.runs {
+		return nil
 	}
-	for _, p := range m.pods {
-		loss := move.LossByEviction(p.pod)
-		if loss == "" || p.pod.DeletionTimestamp != nil || !slices.ContainsFunc(m.volumes, failsElsewhere) {
-			continue
-		}
-		return move.Findings{{Reason: move.StormSuspected, Detail: "no pod on another node runs with this storage either, and " + loss, Remedy: "check the storage system"}}
+
+	wait := move.Finding{Reason: move.StormSuspected, Detail: "no pod on another node runs with this storage, and " + loss, Remedy: "check the storage system"}
+	if used {
+		return move.Findings{wait}
+	}
+
+	// Nothing will ever show whether the node or the storage is at fault, so the storage gets the cooldown to return.
+	wait.Until = m.cause.since.Add(s.Policy.StormCooldown)
+	if s.now.Before(wait.Until) {
+		return move.Findings{wait}
 	}
 	return nil
 }

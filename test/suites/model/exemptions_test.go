@@ -176,6 +176,11 @@ func (c *causes) awaitsLowerOrdinal(workload string) bool {
 		if c.failingNodeOf(earlier.Name) != "" || c.isMounting(earlier.Name) || c.directExemptionOf(earlier.Name) != "" {
 			return true
 		}
+
+		// The history has also taken another member of that pod's quorum.
+		if slices.ContainsFunc(c.peersOf(earlier.Name), func(peer string) bool { return peer != workload && c.failingNodeOf(peer) != "" }) {
+			return true
+		}
 	}
 	return false
 }

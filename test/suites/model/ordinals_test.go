@@ -12,7 +12,7 @@ func TestPeersStayWhileTheirLowerOrdinalLacksItsQuorum(t *testing.T) {
 	}{
 		"pulled cords, and a storage fence": {"detach", nodeFaults["a pulled cord"]},
 		"shutdowns, and the power fence":    {"power", nodeFaults["a shutdown"]},
-		"shutdowns, and both fences":        {"both", nodeFaults["a shutdown"]},
+		"shutdowns, and both fences":        {"both, by the Lease", nodeFaults["a shutdown"]},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := withEachFence[tc.fence]
@@ -51,5 +51,21 @@ func TestPodMovesAsSoonAsItsLowerOrdinalIsReady(t *testing.T) {
 
 		w.await("the lower ordinal is Ready", time.Minute, func() bool { return w.isReady("db-set-0") })
 		w.await("all pods run", 8*time.Second, w.allRun)
+	})
+}
+
+func TestLowerOrdinalWithAFaultOfItsOwnDelaysNoOtherFailover(t *testing.T) {
+	play(t, threeEmptyNodes("power"), func(w *world) {
+		w.do(func() {
+			w.addReplicas("db-set", "n0", "n1")
+			w.addWorkload("db-other", "n2", blockDriver)
+			w.giveOwnFault("db-set-0", failsReadiness)
+		})
+		w.run(10 * time.Minute)
+		w.each(breakMount, "n1")
+		w.run(12 * time.Minute)
+
+		w.each(isolate, "n2")
+		w.await("the other pod runs", 70*time.Second, func() bool { return w.runsWell("db-other") })
 	})
 }

@@ -1,0 +1,95 @@
+package model
+
+import (
+	"testing"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+)
+
+// In a small cluster, few pods show whether the storage works, or whether a mount has ended.
+
+func threeEmptyNodes(fence string) setup {
+	s := withEachFence[fence]
+	s.nodes = 3
+	s.nodeMonitor = true
+	s.prepare = func(w *world) { w.keepWorkloads() }
+	return s
+}
+
+func TestNewLeaderFencesNoMountThatIsStillAtWork(t *testing.T) {
+	for name, work := range map[string]slowMount{"fsck": {stage: time.Hour}, "fsGroup": {ownership: time.Hour}} {
+		t.Run(name, func(t *testing.T) {
+			play(t, threeEmptyNodes("detach"), func(w *world) {
+				w.do(func() {
+					w.slowMounts["db-new"] = work
+					w.addWorkload("db-new", "n1", blockDriver)
+				})
+				w.run(90 * time.Second)
+
+				w.each(w.drain, "n1")
+				w.do(func() { w.kill(15 * time.Second) })
+				w.run(14 * time.Minute)
+				w.wantNoStorageFence()
+			})
+		})
+	}
+}
+
+func TestFailedMountKeepsNoVolumeOnANodeThatStaysNotReady(t *testing.T) {
+	play(t, threeEmptyNodes("detach"), func(w *world) {
+		w.do(func() {
+			w.failMountsOf(loginFails, "n1")
+			w.addWorkload("db-new", "n1", blockDriver)
+		})
+		w.run(2 * time.Minute)
+
+		w.do(func() {
+			w.machine("n1").mute = true
+			w.setReady("n1", v1.ConditionFalse)
+			w.editPod("db-new", terminate)
+		})
+		w.await("the pod runs elsewhere", 5*time.Minute, w.allAreReady)
+	})
+}
+
+func TestShortOutageOfStorageOnOneNodeCostsNoJobAndNoVolume(t *testing.T) {
+	play(t, threeEmptyNodes("detach"), func(w *world) {
+		w.do(func() {
+			w.addEphemeralUser("db-scratch", "n1")
+			w.addJob("db-job", "n1", time.Hour)
+		})
+		w.run(time.Minute)
+
+		w.do(func() { w.setStorage(storageFails) })
+		w.run(4 * time.Minute)
+		w.do(func() { w.setStorage(storageWorks) })
+		w.run(3 * time.Minute)
+		w.wantNothingStopped()
+	})
+}
+
+func TestCrashingPodIsNoSignThatTheStorageFails(t *testing.T) {
+	play(t, threeEmptyNodes("detach"), func(w *world) {
+		w.do(func() {
+			w.addEphemeralUser("db-scratch", "n1")
+			w.addWorkload("db-other", "n2", blockDriver)
+		})
+		w.run(time.Minute)
+		w.do(func() { w.giveOwnFault("db-other", crashLoops) })
+
+		w.each(breakMount, "n1")
+		w.await("the pod runs elsewhere", cooldown+time.Minute, func() bool { return w.runsWell("db-scratch") })
+	})
+}
+
+func TestMountTimeoutMovesAPodWhosePeerWaitsForIt(t *testing.T) {
+	play(t, threeEmptyNodes("detach"), func(w *world) {
+		w.do(func() {
+			w.setMountTimeout("1m")
+			w.failMountsOf(loginFails, "n1")
+			w.addPeers("db-new", "n1", "n2")
+		})
+		w.await("both are Ready", 3*time.Minute, w.allAreReady)
+	})
+}
