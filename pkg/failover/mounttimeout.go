@@ -42,6 +42,20 @@ func checkMountEvictionIsHarmless(s situation, m *plannedMove) move.Findings {
 	return nil
 }
 
+// checkRemounts keeps a pod whose kubelet is mounting its volumes again after a reboot. The failure was that of the old
+// mount, and a filesystem that has failed is likely to need an fsck, which a move would interrupt.
+func checkRemounts(s situation, m *plannedMove) move.Findings {
+	remounts := func(p *podView) bool {
+		return p.pod.DeletionTimestamp == nil && move.HasStarted(p.pod) && move.WaitsForMounts(p.pod)
+	}
+	if !m.node.state.Responds() || !slices.ContainsFunc(m.pods, remounts) {
+		return nil
+	}
+
+	return keepWaitingPod(s, m, "its node has restarted since the failure, and may be checking the filesystem",
+		"read the pod's events and the log of the driver's node plugin, and let a check of the filesystem finish")
+}
+
 // checkMountTimeouts requires that each volume which fails to mount calls for another node.
 func checkMountTimeouts(s situation, m *plannedMove) (findings move.Findings) {
 	for _, vol := range m.volumes {

@@ -21,6 +21,7 @@ type step func(situation, *plannedMove) move.Findings
 // waitSteps ask whether the failure calls for a move yet.
 var waitSteps = []step{
 	checkStall,
+	checkRemounts,
 	checkPauses,
 	checkMaintenance,
 }
