@@ -164,10 +164,22 @@ func (m *Monitor) shouldHaveLeft(key volume.Key, node *v1.Node, now time.Time) b
 	if m.tracker.hasObservations(nodeOrigin(key.Node)) || nodestate.Reported(node).Unknown() {
 		return false
 	}
+
+	// Only the node plugin can unmount. A fence during its upgrade would leave a sound node held until it reboots.
+	if nodestate.Reported(node).Ready() && m.lacksPluginFor(key) {
+		return false
+	}
+
 	return !slices.ContainsFunc(m.podsUsing(key.Handle), func(pod *v1.Pod) bool {
 		mayRun := pod.DeletionTimestamp == nil || now.Before(pod.DeletionTimestamp.Time)
 		return pod.Spec.NodeName == key.Node && mayRun
 	})
+}
+
+// lacksPluginFor reports whether a kubelet reports that the plugin of a volume's driver is not registered.
+func (m *Monitor) lacksPluginFor(key volume.Key) bool {
+	csiNode, err := m.listers.csiNodes.Get(key.Node)
+	return err == nil && !kube.RunsDriver(csiNode, func(name string) bool { return name == m.cfg.Drivers.DriverOf(key.Handle) })
 }
 
 // readStuck confirms the volumes of a check, unless the live Node shows an unmount that the cache has missed.

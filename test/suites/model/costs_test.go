@@ -6,6 +6,9 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
 // This file is the judge of the ordinary days. An event that outlasts a timer allows the cost that the manual names
@@ -57,8 +60,8 @@ type bill struct {
 	costs        []*cost
 	// forfeited has the workloads whose pod a tool or an allowed cost has ended during the current event.
 	forfeited []string
-	// These count the evictions for the mount timeout, and what the allowed costs have destroyed.
-	mountEvictions, lostJobs, lostVolumes int
+	// These count the evictions of pods that cannot mount, and what the allowed costs have destroyed.
+	mountEvictions, refusalEvictions, lostJobs, lostVolumes int
 }
 
 func (d *day) openBill() {
@@ -108,13 +111,6 @@ func (d *day) allowLostPath(name string, m *machine, driver string, from, until 
 	}})
 }
 
-// allowRelease lets ha-sidecar take a volume from a machine that does not unmount it after its pod's deletion.
-func (d *day) allowRelease(m *machine, workload string, lasts time.Duration) {
-	d.allow(&cost{name: "notReleased", from: time.Now().Add(releaseTimeout), until: time.Now().Add(lasts + renewInterval), covers: func(i intervention) bool {
-		return i.machine == m && i.workload == workload && i.kind != switchesOff
-	}})
-}
-
 // allowTrial lets the circuit breaker of a driver move the pods of one volume off one node.
 func (d *day) allowTrial(driver string, from, until time.Time) {
 	trial := &cost{name: "trial", from: from, until: until, sparesFragile: true}
@@ -132,6 +128,11 @@ func (d *day) allowTrial(driver string, from, until time.Time) {
 func (d *day) judge(i intervention) {
 	if d.isPastMountTimeout(i) {
 		d.mountEvictions++
+		return
+	}
+
+	if d.seemsRefusedSinceAFence(i) {
+		d.refusalEvictions++
 		return
 	}
 
@@ -165,6 +166,25 @@ func (d *day) isPastMountTimeout(i intervention) bool {
 	}
 
 	return slices.ContainsFunc(d.machinesWithVolumesOf(driverOf(i.workload)), func(other *machine) bool { return other != i.machine })
+}
+
+// seemsRefusedSinceAFence reports whether an intervention evicts a new pod that cannot mount on a node which was fenced
+// earlier, while no other node tries that driver in vain.
+func (d *day) seemsRefusedSinceAFence(i intervention) bool {
+	mt := i.machine.mounts[i.workload]
+	if i.kind != evicts || mt == nil || mt.failures == 0 || mt.staging || d.podOf(i.workload).Status.Phase != v1.PodPending {
+		return false
+	}
+
+	for _, other := range d.allWorkloads() {
+		isAlike := driverOf(other.Name) == driverOf(i.workload)
+		if isAlike && d.isMounting(other.Name) && d.podOf(other.Name).Spec.NodeName != i.machine.name {
+			return false
+		}
+	}
+
+	pv := fakeapi.Get[v1.PersistentVolume](d.api, "", volumeOf(d.templateOf(i.workload)))
+	return slices.Contains(volume.ListedNodes(pv, volume.AnnotationFailedNodes), i.machine.name)
 }
 
 // machinesWithVolumesOf returns the machines on which a pod runs with a volume of a driver.
@@ -227,6 +247,9 @@ func (d *day) awaitEndOfHolds() {
 
 	within := time.Minute
 	rebooted := sets.New[*machine]()
+	if d.refusalEvictions > 0 {
+		within = suspectTime
+	}
 	for _, i := range paid {
 		within = suspectTime
 		if i.kind == cutsOff && !d.nodeMonitor && !rebooted.Has(i.machine) {
@@ -247,6 +270,7 @@ func (d *day) addCostsTo(totals map[string]int) {
 	}
 
 	totals["ordinaryCostPaid/mountTimeout"] += d.mountEvictions
+	totals["ordinaryCostPaid/fencedBefore"] += d.refusalEvictions
 	totals["ordinaryCostPaid/failedJob"] += d.lostJobs
 	totals["ordinaryCostPaid/ephemeralVolume"] += d.lostVolumes
 }

@@ -257,7 +257,7 @@ func drawPluginUpgrade(e eventDraw) ordinaryEvent {
 			if i == 0 {
 				takes = firstTakes
 				d.do(func() {
-					d.allowRelease(m, d.restartPlainPod(m), takes)
+					d.restartPlainPod(m)
 					addPod(d, m)
 				})
 			}

@@ -93,3 +93,34 @@ func TestMountTimeoutMovesAPodWhosePeerWaitsForIt(t *testing.T) {
 		w.await("both are Ready", 3*time.Minute, w.allAreReady)
 	})
 }
+
+func TestFailureFromBeforeARebootInterruptsNoFsck(t *testing.T) {
+	for _, rebootAfter := range []time.Duration{25 * time.Second, 45 * time.Second, time.Minute} {
+		t.Run(rebootAfter.String(), func(t *testing.T) {
+			s := setup{detachFence: true, noPower: true, nodeMonitor: true, flags: []string{"--override-pdb"}}
+			play(t, s, func(w *world) {
+				w.do(func() { w.addBudget("db-1") })
+				w.run(time.Minute)
+				w.each(breakMount, "n1")
+				w.run(rebootAfter)
+
+				w.do(func() { w.slowMounts["db-1"] = slowMount{stage: 5 * time.Minute} })
+				w.each(w.reboot, "n1")
+				w.await("the pod runs", 8*time.Minute, w.allRun)
+				w.wantNoStorageFence()
+			})
+		})
+	}
+}
+
+func TestLongUpgradeOfANodePluginFencesNothingAndPages(t *testing.T) {
+	play(t, withEachFence["detach"], func(w *world) {
+		w.each(w.removePlugins, "n1")
+		w.do(func() { w.terminatePodOf("db-1") })
+		w.awaitPage(5 * time.Minute)
+		w.run(10 * time.Minute)
+
+		w.each(w.registerPlugins, "n1")
+		w.await("all pods run, and no node is held", 3*time.Minute, w.isUnmarked)
+	})
+}
