@@ -87,6 +87,20 @@ func TestTrialCostsNoJobAndNoEphemeralVolume(t *testing.T) {
 	})
 }
 
+func TestUnmonitoredPodThatStillRunsMakesNoJobATrial(t *testing.T) {
+	play(t, fifteenNodes(false, "db-3", "db-4"), func(w *world) {
+		w.do(func() { w.addJob("db-job", "n1", time.Hour) })
+		w.run(time.Minute)
+
+		w.do(func() {
+			w.machine("n4").mute = true // so its pod seems to run, and nothing reports its volume
+			w.setStorage(storageFails)
+		})
+		w.run(4 * time.Minute)
+		w.await("only the plain pod was tried", 0, func() bool { return w.evictions == 1 && len(w.failedJobs) == 0 })
+	})
+}
+
 func TestOutageThatOutlastsTheBreakerCostsNoEphemeralVolume(t *testing.T) {
 	play(t, fifteenNodes(true, "db-3"), func(w *world) {
 		w.do(func() { w.addEphemeralUser("db-scratch", "n2") })
