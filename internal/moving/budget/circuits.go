@@ -76,6 +76,12 @@ func (b *Budget) timeFirstTrial(driver string, breaker Breaker) Breaker {
 	// A pod that gets errors is down already, and its trial is an eviction. Any other trial may end in a fence.
 	pause := b.limits.Cooldown
 	onlyErrors := len(b.seen.Lost[driver]) > 0 && len(b.seen.Down) == 0 && !b.seen.Hanging.Has(driver)
+
+	// The breaker may still be open from a mass failure that has ended. That time does not count for these errors.
+	if onlyErrors && !breaker.Calm.IsZero() && b.domainOf(driver).exceedsLimit() {
+		breaker.Since = b.seen.Now
+	}
+
 	if onlyErrors && breaker.Calm.IsZero() {
 		pause = min(pause, EarlyTrialAfter)
 	}

@@ -74,9 +74,9 @@ func (d *day) beginEvent(name string) {
 	d.forfeited = nil
 }
 
-// allow adds a cost, unless its cause ends before its timer does.
+// allow adds a cost, unless its cause ends before its timer does. The machines report that end at the next step.
 func (d *day) allow(c *cost) {
-	if !c.until.Before(c.from) {
+	if !c.until.Add(time.Second).Before(c.from) {
 		d.logf("the cost %s is allowed from %s to %s", c.name, c.from.Format("04:05"), c.until.Format("04:05"))
 		d.costs = append(d.costs, c)
 	}

@@ -154,6 +154,20 @@ func TestVolumesThatFailOnTwoOfThreeNodesWorkAgainInAboutTwoMinutes(t *testing.T
 	}
 }
 
+func TestEarlierMassFailureDoesNotShortenTheWaitForATrial(t *testing.T) {
+	play(t, setup{nodes: 3, defaultLimit: true}, func(w *world) {
+		w.each(loseAPIServer, "n1", "n2")
+		w.run(150 * time.Second)
+		w.each(func(m *machine) { endCut(w, m) }, "n1", "n2")
+		w.run(15 * time.Second)
+
+		w.do(func() { w.setStorage(storageFails) })
+		w.run(earlyTrialAfter)
+		w.wantOnlyEvictions(0)
+		w.await("the trials begin", 20*time.Second, func() bool { return w.evictions > 0 })
+	})
+}
+
 func TestCooldownThatAUserHasSetAppliesToTheFirstTrial(t *testing.T) {
 	play(t, setup{nodes: 3, defaultLimit: true, flags: []string{"--storm-cooldown=5m"}}, func(w *world) {
 		w.each(breakMount, "n1", "n2")
