@@ -10,7 +10,6 @@ import (
 	volumehelpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -215,7 +214,7 @@ func checkEvictionIsWorthItsLoss(s situation, m *plannedMove) move.Findings {
 	}
 
 	failing := slices.IndexFunc(m.volumes, func(vol *member) bool { return vol.key == m.cause.key })
-	if loss == "" || failing < 0 || !m.node.state.Responds() || s.limiter.Domain().Limit == budget.NoLimit {
+	if loss == "" || failing < 0 || !m.node.state.Responds() || s.limiter.IsDisabled() {
 		return nil
 	}
 

@@ -226,3 +226,6 @@ func (b *Budget) Deadline() (at time.Time) {
 	}
 	return at
 }
+
+// IsDisabled reports whether the user has switched the circuit breakers off.
+func (b *Budget) IsDisabled() bool { return b.limit == NoLimit }
