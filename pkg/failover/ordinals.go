@@ -21,7 +21,7 @@ const failureShowsWithin = 3 * time.Minute
 func checkLowerOrdinals(s situation, m *plannedMove) (findings move.Findings) {
 	for _, p := range m.pods {
 		lower := s.unreadyLowerOrdinalElsewhere(p.pod)
-		if lower == nil || hasFaultOfItsOwn(lower, m.cause) {
+		if lower == nil || hasFaultOfItsOwn(lower, timeOfFailure(p.pod, m.cause)) {
 			return nil
 		}
 
@@ -34,10 +34,19 @@ func checkLowerOrdinals(s situation, m *plannedMove) (findings move.Findings) {
 	return findings
 }
 
+// timeOfFailure returns when a failure hit a pod. A new leader times each failure from its own start, so the pod's Ready
+// condition may show an earlier time.
+func timeOfFailure(pod *v1.Pod, cause failure) time.Time {
+	if move.IsReady(pod) {
+		return cause.since
+	}
+	return move.Earlier(cause.since, move.ReadyChangedAt(pod))
+}
+
 // hasFaultOfItsOwn reports whether a pod was unready long before another pod's failure, so that it does not wait for that
 // pod. It may stay so for days, and the failed node would use up the limit all that time.
-func hasFaultOfItsOwn(pod *v1.Pod, other failure) bool {
-	return !move.WaitsForMounts(pod) && other.since.Sub(move.ReadyChangedAt(pod)) > failureShowsWithin
+func hasFaultOfItsOwn(pod *v1.Pod, otherFailedAt time.Time) bool {
+	return !move.WaitsForMounts(pod) && otherFailedAt.Sub(move.ReadyChangedAt(pod)) > failureShowsWithin
 }
 
 // unreadyLowerOrdinalElsewhere returns the pod on another, working node that keeps this one from being recreated, or nil.

@@ -176,6 +176,7 @@ func (p *planner) decide(m *plannedMove) {
 	}
 }
 
+// needsHarmSteps reports whether a move must pass harmSteps.
 func (p *planner) needsHarmSteps(m *plannedMove) bool {
 	switch {
 	case p.skipsDelays: // a forecast is kept until its own node changes, so it must not depend on other nodes' pods

@@ -109,7 +109,7 @@ func (t *Tracker) isEndedByKubernetes(o *outage) bool {
 		return false
 	}
 
-	// No fence is tried for a deleted Node, so a broken attacher would show only after those six minutes.
+	// A Node that was deleted while it was Ready gets no fence, so a broken attacher would show only after those six minutes.
 	if state.Deleted() && o.isSuccessor {
 		return false
 	}

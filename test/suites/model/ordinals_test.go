@@ -36,6 +36,25 @@ func TestPeersStayWhileTheirLowerOrdinalLacksItsQuorum(t *testing.T) {
 	}
 }
 
+func TestNewLeaderStillKeepsAPodForItsLowerOrdinal(t *testing.T) {
+	for _, fence := range []string{"detach", "power", "both, by the Lease"} {
+		t.Run(fence, func(t *testing.T) {
+			play(t, threeEmptyNodes(fence), func(w *world) {
+				w.do(func() { w.addPeers("db-peers", "n0", "n1") })
+				w.run(time.Minute)
+				w.each(w.shutDown, "n1")
+				w.run(200 * time.Second)
+
+				w.do(func() { w.kill(15 * time.Second) })
+				w.run(90 * time.Second) // Kubernetes itself evicts the pod a minute later
+
+				w.each(w.powerOn, "n1")
+				w.await("both pods are Ready", 2*time.Minute, w.allAreReady)
+			})
+		})
+	}
+}
+
 func TestPodMovesAsSoonAsItsLowerOrdinalIsReady(t *testing.T) {
 	s := withEachFence["detach"]
 	s.prepare = func(w *world) { w.addReplicas("db-set", "n1", "n2") }
