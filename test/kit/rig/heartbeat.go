@@ -26,18 +26,36 @@ func Pause(ctx context.Context, duration time.Duration) {
 
 // AwaitHeartbeat returns when the node next writes its Lease. A kubelet may create that one interval after its Node.
 func (r *Rig) AwaitHeartbeat(ctx context.Context, node string) error {
-	leases := r.Client.CoordinationV1().Leases(v1.NamespaceNodeLease)
+	return r.awaitRenewal(ctx, v1.NamespaceNodeLease, node)
+}
+
+// AwaitLeaderRenewal returns when a replica of ha-sidecar next writes the Lease of its election.
+func (r *Rig) AwaitLeaderRenewal(ctx context.Context) error {
+	return r.awaitRenewal(ctx, SidecarNamespace, r.leaderLease())
+}
+
+// leaderLease returns the name of the Lease that the replicas compete for.
+func (r *Rig) leaderLease() string {
+	if r.cfg.ClusterMode {
+		return "ha-sidecar-cluster"
+	}
+	return "ha-sidecar-" + strings.ReplaceAll(Driver, ".", "-")
+}
+
+// awaitRenewal returns when the Lease is next created or changed.
+func (r *Rig) awaitRenewal(ctx context.Context, namespace, name string) error {
+	leases := r.Client.CoordinationV1().Leases(namespace)
 	list, err := leases.List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return fmt.Errorf("reading the Lease of %s: %w", node, err)
+		return fmt.Errorf("reading the Lease of %s: %w", name, err)
 	}
-	renewals, err := leases.Watch(ctx, metav1.SingleObject(metav1.ObjectMeta{Name: node, ResourceVersion: list.ResourceVersion}))
+	renewals, err := leases.Watch(ctx, metav1.SingleObject(metav1.ObjectMeta{Name: name, ResourceVersion: list.ResourceVersion}))
 	if err != nil {
-		return fmt.Errorf("watching the Lease of %s: %w", node, err)
+		return fmt.Errorf("watching the Lease of %s: %w", name, err)
 	}
 	defer renewals.Stop()
 	if event := <-renewals.ResultChan(); event.Type != watch.Added && event.Type != watch.Modified {
-		return fmt.Errorf("%s does not renew its Lease: %v", node, event.Object)
+		return fmt.Errorf("%s does not renew its Lease: %v", name, event.Object)
 	}
 	return nil
 }

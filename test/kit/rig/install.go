@@ -196,11 +196,7 @@ func (r *Rig) leads(ctx context.Context, pod *v1.Pod) bool {
 		return (&Sidecar{Endpoint: r.Endpoint(pod)}).Leads()
 	}
 	// The debug pages answer only within the pod.
-	name := "ha-sidecar-" + strings.ReplaceAll(Driver, ".", "-")
-	if r.cfg.ClusterMode {
-		name = "ha-sidecar-cluster"
-	}
-	lease, err := r.Client.CoordinationV1().Leases(SidecarNamespace).Get(ctx, name, metav1.GetOptions{})
+	lease, err := r.Client.CoordinationV1().Leases(SidecarNamespace).Get(ctx, r.leaderLease(), metav1.GetOptions{})
 	return err == nil && strings.HasPrefix(ptr.Deref(lease.Spec.HolderIdentity, ""), pod.Name+"_")
 }
 

@@ -19,6 +19,8 @@ type Link struct {
 	// target is the upstream address. If it is empty, new connections are closed immediately.
 	target string
 	conns  []net.Conn
+	// silent has the connections that Silence has cut.
+	silent map[net.Conn]bool
 	// passing is closed while traffic flows. done is closed by Close.
 	passing, done chan struct{}
 	wg            sync.WaitGroup
@@ -35,7 +37,7 @@ func NewLink(target, socket string) (*Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Link{listener: listener, target: target, passing: make(chan struct{}), done: make(chan struct{})}
+	l := &Link{listener: listener, target: target, silent: map[net.Conn]bool{}, passing: make(chan struct{}), done: make(chan struct{})}
 	close(l.passing)
 	l.wg.Go(l.accept)
 	return l, nil
@@ -79,14 +81,13 @@ func (l *Link) forward(to, from net.Conn) {
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buffer)
-		l.mu.Lock()
-		passing := l.passing
-		l.mu.Unlock()
+
 		select {
-		case <-passing:
+		case <-l.gateOf(from):
 		case <-l.done:
 			return
 		}
+
 		if err != nil {
 			return
 		}
@@ -94,6 +95,17 @@ func (l *Link) forward(to, from net.Conn) {
 			return
 		}
 	}
+}
+
+// gateOf returns a channel that is closed while the connection's traffic flows. It is nil for a silent connection.
+func (l *Link) gateOf(conn net.Conn) <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if l.silent[conn] {
+		return nil
+	}
+	return l.passing
 }
 
 // SetTarget changes the target and closes all connections. The listener stays open so that no other process can
@@ -120,6 +132,17 @@ func (l *Link) Thaw() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	close(l.passing)
+}
+
+// Silence stops the traffic of the present connections for good, and sends no reset to either end. New connections
+// work. A client sees the same when one of several servers behind an address loses power.
+func (l *Link) Silence() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	for _, conn := range l.conns {
+		l.silent[conn] = true
+	}
 }
 
 // Close closes the listener and all connections.

@@ -309,6 +309,14 @@ func (r *Rig) clusterConfig() testcluster.Config {
 // RestartCluster stops the control plane process for the given time and restarts it with the same address
 // and data. A separate kube-controller-manager keeps running.
 func (r *Rig) RestartCluster(ctx context.Context, down time.Duration) error {
+	return r.whileClusterIsDown(ctx, func() error {
+		Pause(ctx, down)
+		return context.Cause(ctx)
+	})
+}
+
+// whileClusterIsDown stops the control plane, calls do, and starts the control plane again at the same address.
+func (r *Rig) whileClusterIsDown(ctx context.Context, do func() error) error {
 	cfg := r.clusterConfig()
 	_, port, err := net.SplitHostPort(strings.TrimPrefix(r.Cluster.RESTConfig().Host, "https://"))
 	if err != nil {
@@ -317,14 +325,14 @@ func (r *Rig) RestartCluster(ctx context.Context, down time.Duration) error {
 	if cfg.Port, err = strconv.Atoi(port); err != nil {
 		return fmt.Errorf("reading the API server's port: %w", err)
 	}
+
 	if err := r.Cluster.Stop(); err != nil {
 		return err
 	}
-	select {
-	case <-time.After(down):
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	if err := do(); err != nil {
+		return err
 	}
+
 	started := time.Now()
 	cluster, err := testcluster.Start(ctx, cfg)
 	if err != nil {
