@@ -24,6 +24,7 @@ import (
 	logsapi "k8s.io/component-base/logs/api/v1"
 	_ "k8s.io/component-base/logs/json/register" // --logging-format=json
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest"
@@ -105,6 +106,9 @@ func runControllers(cmd *cobra.Command, opts *Options) {
 		if err := logsapi.ValidateAndApply(opts.Logs, nil); err != nil {
 			return &UsageError{fmt.Errorf("invalid logging flags: %w", err)}
 		}
+		if err := tuneConnections(opts); err != nil {
+			return err
+		}
 		return Run(cmd.Context(), opts)
 	}
 	cmd.SetFlagErrorFunc(flagError)
@@ -112,6 +116,16 @@ func runControllers(cmd *cobra.Command, opts *Options) {
 	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(strings.ReplaceAll(name, "_", "-"))
 	})
+}
+
+// tuneConnections leaves client-go's timers to a process that runs on every node. With short ones, each of them would
+// open many new connections during a stall of the API server.
+func tuneConnections(opts *Options) error {
+	enabled, _ := opts.enabled() // Validate has checked the list
+	if opts.NodeDeployment.Enabled || slices.Contains(enabled, controllerNode) {
+		return nil
+	}
+	return kube.DropDeadConnectionsSoon()
 }
 
 // setGroupedUsage makes --help list cmd's flags by group. Subcommands keep cobra's layout.

@@ -32,6 +32,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -200,6 +201,9 @@ func (o *options) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	if o.watch {
+		if err := kube.DropDeadConnectionsSoon(); err != nil {
+			return err
+		}
 		return o.keepWatching(cmd, about)
 	}
 	s, err := o.ask(cmd.Context(), about)
