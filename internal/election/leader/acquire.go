@@ -26,6 +26,9 @@ func (e *Elector) acquire(ctx context.Context, pending []*watchedLock) error {
 				return nil
 			}
 		}
+		if restored := l.restore.err(); restored != nil {
+			return restored
+		}
 		if denied := l.permanentRefusal(); denied != nil {
 			return denied
 		}

@@ -76,6 +76,19 @@ type link struct {
 func (l *link) CoordinationV1() coordinationclient.CoordinationV1Interface { return l }
 func (l *link) Leases(string) coordinationclient.LeaseInterface            { return l }
 
+// connectTo replaces the server.
+func (l *link) connectTo(s *server) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.server = s
+}
+
+func (l *link) leases() coordinationclient.LeaseInterface {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.server.api.CoordinationV1().Leases(ns)
+}
+
 // on sets the hook.
 func (l *link) on(hook func(ctx context.Context, verb, name string) error) {
 	l.mu.Lock()
@@ -99,21 +112,21 @@ func (l *link) Get(ctx context.Context, name string, _ metav1.GetOptions) (*coor
 	if err := l.intercept(ctx, "get", name); err != nil {
 		return nil, err
 	}
-	return l.server.api.CoordinationV1().Leases(ns).Get(ctx, name, metav1.GetOptions{})
+	return l.leases().Get(ctx, name, metav1.GetOptions{})
 }
 
 func (l *link) Create(ctx context.Context, lease *coordinationv1.Lease, _ metav1.CreateOptions) (*coordinationv1.Lease, error) {
 	if err := l.intercept(ctx, "create", lease.Name); err != nil {
 		return nil, err
 	}
-	return l.server.api.CoordinationV1().Leases(ns).Create(ctx, lease, metav1.CreateOptions{})
+	return l.leases().Create(ctx, lease, metav1.CreateOptions{})
 }
 
 func (l *link) Update(ctx context.Context, lease *coordinationv1.Lease, _ metav1.UpdateOptions) (*coordinationv1.Lease, error) {
 	if err := l.intercept(ctx, "update", lease.Name); err != nil {
 		return nil, err
 	}
-	return l.server.api.CoordinationV1().Leases(ns).Update(ctx, lease, metav1.UpdateOptions{})
+	return l.leases().Update(ctx, lease, metav1.UpdateOptions{})
 }
 
 // replica is a running Elector.

@@ -230,6 +230,10 @@ func (e *Elector) lead(ctx context.Context, work Lead) error {
 	case <-expired:
 		err = fmt.Errorf("%w: no lease was renewed for %v", ErrLost, e.cfg.RenewDeadline)
 	}
+	if restored := e.locks[0].restore.err(); restored != nil {
+		err = fmt.Errorf("%w: %w", ErrLost, restored)
+	}
+
 	// The work may be stuck in a call, and the process must stop acting now. Wait for neither the work nor
 	// the API server.
 	e.end(true)

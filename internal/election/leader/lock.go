@@ -23,6 +23,7 @@ type watchedLock struct {
 	duration time.Duration
 	deadline time.Duration
 	clock    clock.PassiveClock
+	restore  *restoreDetector
 	renewer  *leaderelection.LeaderElector
 	// renewing is closed after the renewer's first write.
 	renewing chan struct{}
@@ -44,9 +45,10 @@ type watchedLock struct {
 }
 
 func newWatchedLock(cfg Config, name string) *watchedLock {
+	restore := &restoreDetector{LeaseInterface: cfg.Client.CoordinationV1().Leases(cfg.Namespace)}
 	lease := &resourcelock.LeaseLock{
 		LeaseMeta:  metav1.ObjectMeta{Namespace: cfg.Namespace, Name: name},
-		Client:     cfg.Client.CoordinationV1(),
+		Client:     restore,
 		LockConfig: resourcelock.ResourceLockConfig{Identity: cfg.Identity},
 		Labels:     cfg.Labels,
 	}
@@ -55,6 +57,7 @@ func newWatchedLock(cfg Config, name string) *watchedLock {
 	}
 	return &watchedLock{
 		LeaseLock: lease,
+		restore:   restore,
 		name:      name, ns: cfg.Namespace, duration: cfg.LeaseDuration, deadline: cfg.RenewDeadline, clock: cfg.Clock, renewing: make(chan struct{}),
 	}
 }
@@ -141,7 +144,7 @@ func (l *watchedLock) freshWithin(d time.Duration) bool {
 }
 
 func (l *watchedLock) freshLocked(d time.Duration) bool {
-	return !l.renewed.IsZero() && l.clock.Now().Sub(l.renewed) < d
+	return !l.renewed.IsZero() && l.clock.Now().Sub(l.renewed) < d && l.restore.err() == nil
 }
 
 // expiresAt is when the lease stops counting as held unless renewed before.
