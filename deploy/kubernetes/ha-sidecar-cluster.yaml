@@ -881,11 +881,15 @@ spec:
     - name: attachments
       expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: ["storage.k8s.io"]
         apiVersions: ["*"]
         operations: ["UPDATE","DELETE"]
         resources: ["volumeattachments","volumeattachments/status"]
+        scope: "*"
   variables:
     - name: lifted
       expression: "false"
@@ -972,6 +976,8 @@ spec:
     - name: configmaps
       expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
     namespaceSelector:
       matchLabels: {kubernetes.io/metadata.name: "ha-sidecar"}
     resourceRules:
@@ -979,6 +985,7 @@ spec:
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
         resources: [configmaps]
+        scope: "*"
   validations:
     - expression: object.metadata.name.matches(r'^(ha-sidecar-fences-cluster|ha-sidecar-keep-off|ha-sidecar-power-(stopped|proofs|offs))$')
       reason: Forbidden
@@ -1002,11 +1009,15 @@ spec:
     - name: events
       expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
         resources: [events]
+        scope: "*"
   validations:
     - expression: >-
         [object, oldObject].all(o, o == null || o.?source.?component.orValue('').startsWith('ha-sidecar')) &&
@@ -1032,11 +1043,15 @@ spec:
   failurePolicy: Ignore
   paramKind: {apiVersion: v1, kind: ConfigMap}
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [storage.k8s.io]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
         resources: [volumeattachments]
+        scope: "*"
   matchConditions:
     # By a dry run of an update, ha-sidecar asks whether a name is denied.
     - name: creation-or-probe
@@ -1075,6 +1090,8 @@ spec:
     - name: leases
       expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
     namespaceSelector:
       matchLabels: {kubernetes.io/metadata.name: "ha-sidecar"}
     resourceRules:
@@ -1082,6 +1099,7 @@ spec:
         apiVersions: ["*"]
         operations: [CREATE]
         resources: [leases]
+        scope: "*"
   validations:
     - expression: >-
         ['update', 'patch'].exists(verb, authorizer.group('coordination.k8s.io').resource('leases')
@@ -1107,11 +1125,15 @@ spec:
     - name: networkfences
       expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [csiaddons.openshift.io]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE, DELETE]
         resources: [networkfences]
+        scope: "*"
   validations:
     - expression: >-
         (request.operation == 'CREATE' ? object : oldObject).metadata.?labels[?'ha-sidecar.io/fenced-by'].orValue('') == 'cluster'
@@ -1145,11 +1167,15 @@ spec:
     - name: nodes
       expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: [UPDATE]
         resources: [nodes, nodes/status]
+        scope: "*"
   variables:
     - name: isStatus
       expression: request.?subResource.orValue('') == 'status'
@@ -1220,11 +1246,15 @@ spec:
     - name: pods
       expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: ["UPDATE"]
         resources: ["pods/status"]
+        scope: "*"
   variables:
     - name: lifted
       expression: "false"
@@ -1318,11 +1348,15 @@ spec:
     - name: volumes
       expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: ["UPDATE"]
         resources: ["persistentvolumes"]
+        scope: "*"
   variables:
     - name: lifted
       expression: "false"
@@ -1409,11 +1443,15 @@ spec:
     - name: node-monitor
       expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar-node-monitor'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [storage.k8s.io]
         apiVersions: ["*"]
         operations: [UPDATE]
         resources: [csinodes]
+        scope: "*"
   variables:
     - name: node
       expression: request.userInfo.extra[?'authentication.kubernetes.io/node-name'][?0].orValue('')

@@ -385,11 +385,15 @@ spec:
     - name: capacity
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [storage.k8s.io]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE, DELETE]
         resources: [csistoragecapacities]
+        scope: "*"
   validations:
     - expression: >-
         [object, oldObject].all(o, o == null ||
@@ -415,11 +419,15 @@ spec:
     - name: claims
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: ["UPDATE"]
         resources: ["persistentvolumeclaims"]
+        scope: "*"
   variables:
     - name: lifted
       expression: "authorizer.group('').resource('persistentvolumes').subresource('').check('update').allowed()"
@@ -506,6 +514,8 @@ spec:
     - name: configmaps
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
     namespaceSelector:
       matchLabels: {kubernetes.io/metadata.name: "csi-example"}
     resourceRules:
@@ -513,6 +523,7 @@ spec:
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
         resources: [configmaps]
+        scope: "*"
   validations:
     - expression: object.metadata.name.matches(r'^(ha-sidecar-journal-local-csi-example-com[-.].+|ha-sidecar-fences-local\.csi\.example\.com)$')
       reason: Forbidden
@@ -536,11 +547,15 @@ spec:
     - name: snapshots
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: ["snapshot.storage.k8s.io"]
         apiVersions: ["*"]
         operations: ["UPDATE"]
         resources: ["volumesnapshots"]
+        scope: "*"
   variables:
     - name: lifted
       expression: "authorizer.group('snapshot.storage.k8s.io').resource('volumesnapshotcontents').subresource('').check('update').allowed()"
@@ -627,11 +642,15 @@ spec:
     - name: volumes
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: ["CREATE","UPDATE","DELETE"]
         resources: ["persistentvolumes"]
+        scope: "*"
   variables:
     - name: lifted
       expression: "authorizer.group('').resource('persistentvolumes').subresource('').check('update').allowed()"

@@ -672,11 +672,15 @@ spec:
     - name: attachments
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: ["storage.k8s.io"]
         apiVersions: ["*"]
         operations: ["UPDATE","DELETE"]
         resources: ["volumeattachments","volumeattachments/status"]
+        scope: "*"
   variables:
     - name: lifted
       expression: "authorizer.group('storage.k8s.io').resource('volumeattachments').subresource('').check('update').allowed()"
@@ -768,11 +772,15 @@ spec:
     - name: claims
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: ["UPDATE"]
         resources: ["persistentvolumeclaims","persistentvolumeclaims/status"]
+        scope: "*"
   variables:
     - name: lifted
       expression: "authorizer.group('').resource('persistentvolumes').subresource('').check('update').allowed()"
@@ -859,6 +867,8 @@ spec:
     - name: configmaps
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
     namespaceSelector:
       matchLabels: {kubernetes.io/metadata.name: "csi-example"}
     resourceRules:
@@ -866,6 +876,7 @@ spec:
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
         resources: [configmaps]
+        scope: "*"
   validations:
     - expression: object.metadata.name.matches(r'^(ha-sidecar-journal-csi-example-com[-.].+|ha-sidecar-fences-csi\.example\.com)$')
       reason: Forbidden
@@ -889,6 +900,8 @@ spec:
     - name: leases
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
     namespaceSelector:
       matchLabels: {kubernetes.io/metadata.name: "csi-example"}
     resourceRules:
@@ -896,6 +909,7 @@ spec:
         apiVersions: ["*"]
         operations: [CREATE]
         resources: [leases]
+        scope: "*"
   validations:
     - expression: >-
         ['update', 'patch'].exists(verb, authorizer.group('coordination.k8s.io').resource('leases')
@@ -921,11 +935,15 @@ spec:
     - name: nodes
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: [UPDATE]
         resources: [nodes, nodes/status]
+        scope: "*"
   variables:
     - name: isStatus
       expression: request.?subResource.orValue('') == 'status'
@@ -996,11 +1014,15 @@ spec:
     - name: pods
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: ["UPDATE"]
         resources: ["pods/status"]
+        scope: "*"
   variables:
     - name: lifted
       expression: "authorizer.group('').resource('pods').subresource('status').check('update').allowed()"
@@ -1094,11 +1116,15 @@ spec:
     - name: snapshots
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: ["snapshot.storage.k8s.io"]
         apiVersions: ["*"]
         operations: ["UPDATE"]
         resources: ["volumesnapshots"]
+        scope: "*"
   variables:
     - name: lifted
       expression: "authorizer.group('snapshot.storage.k8s.io').resource('volumesnapshotcontents').subresource('').check('update').allowed()"
@@ -1185,11 +1211,15 @@ spec:
     - name: volumes
       expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: ["CREATE","UPDATE","DELETE"]
         resources: ["persistentvolumes"]
+        scope: "*"
   variables:
     - name: lifted
       expression: "authorizer.group('').resource('persistentvolumes').subresource('').check('update').allowed()"

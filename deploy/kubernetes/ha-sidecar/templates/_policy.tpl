@@ -20,12 +20,16 @@ The policy .part, which admits only the listed changes of an object.
 {{- $remedy := include "ha-sidecar.policyRemedy" . -}}
 {{ include "ha-sidecar.policyHead" (dict "root" .root "part" .part "account" (include "ha-sidecar.serviceAccountName" .root)) }}
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       {{- range .rules }}
       - apiGroups: {{ toJson .apiGroups }}
         apiVersions: ["*"]
         operations: {{ toJson .operations }}
         resources: {{ toJson .resources }}
+        scope: "*"
       {{- end }}
   variables:
     - name: lifted

@@ -2,11 +2,15 @@
 # Other drivers may publish their capacity in the same namespace.
 {{ include "ha-sidecar.policyHead" (dict "root" . "part" "capacity" "account" (include "ha-sidecar.serviceAccountName" .)) }}
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [storage.k8s.io]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE, DELETE]
         resources: [csistoragecapacities]
+        scope: "*"
   validations:
     - expression: >-
         [object, oldObject].all(o, o == null ||

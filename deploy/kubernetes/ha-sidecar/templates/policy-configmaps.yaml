@@ -8,6 +8,8 @@
 # RBAC can limit neither create to a name nor update to a prefix. This policy does.
 {{ include "ha-sidecar.policyHead" (dict "root" . "part" "configmaps" "account" (include "ha-sidecar.serviceAccountName" .)) }}
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
     namespaceSelector:
       matchLabels: {kubernetes.io/metadata.name: {{ quote .Release.Namespace }}}
     resourceRules:
@@ -15,6 +17,7 @@
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
         resources: [configmaps]
+        scope: "*"
   validations:
     - expression: object.metadata.name.matches(r'^({{ $names }})$')
       reason: Forbidden

@@ -3,11 +3,15 @@
 # A kubelet's events about a mount can get a pod moved.
 {{ include "ha-sidecar.policyHead" (dict "root" . "part" "events" "account" (include "ha-sidecar.serviceAccountName" .)) }}
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
         resources: [events]
+        scope: "*"
   validations:
     - expression: >-
         [object, oldObject].all(o, o == null || o.?source.?component.orValue('').startsWith('ha-sidecar')) &&

@@ -26,11 +26,15 @@ spec:
   failurePolicy: Ignore
   paramKind: {apiVersion: v1, kind: ConfigMap}
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [storage.k8s.io]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
         resources: [volumeattachments]
+        scope: "*"
   matchConditions:
     # By a dry run of an update, ha-sidecar asks whether a name is denied.
     - name: creation-or-probe

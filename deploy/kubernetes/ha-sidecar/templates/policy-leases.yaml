@@ -2,6 +2,8 @@
 # RBAC can limit update to a name, but not create. A Lease of another name could keep its real owner from leading.
 {{ include "ha-sidecar.policyHead" (dict "root" . "part" "leases" "account" (include "ha-sidecar.serviceAccountName" .)) }}
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
     namespaceSelector:
       matchLabels: {kubernetes.io/metadata.name: {{ quote .Release.Namespace }}}
     resourceRules:
@@ -9,6 +11,7 @@
         apiVersions: ["*"]
         operations: [CREATE]
         resources: [leases]
+        scope: "*"
   validations:
     - expression: >-
         ['update', 'patch'].exists(verb, authorizer.group('coordination.k8s.io').resource('leases')

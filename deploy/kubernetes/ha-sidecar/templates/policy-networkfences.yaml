@@ -2,11 +2,15 @@
 # RBAC cannot limit which NetworkFences are written, or what they block. This policy does.
 {{ include "ha-sidecar.policyHead" (dict "root" . "part" "networkfences" "account" (include "ha-sidecar.serviceAccountName" .)) }}
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [csiaddons.openshift.io]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE, DELETE]
         resources: [networkfences]
+        scope: "*"
   validations:
     - expression: >-
         (request.operation == 'CREATE' ? object : oldObject).metadata.?labels[?'ha-sidecar.io/fenced-by'].orValue('') == 'cluster'

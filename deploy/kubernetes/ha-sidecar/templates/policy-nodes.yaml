@@ -22,11 +22,15 @@
 # RBAC cannot limit a patch to some fields of a Node. This policy does.
 {{ include "ha-sidecar.policyHead" (dict "root" . "part" "nodes" "account" (include "ha-sidecar.serviceAccountName" .)) }}
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: [UPDATE]
         resources: [nodes, nodes/status]
+        scope: "*"
   variables:
     - name: isStatus
       expression: request.?subResource.orValue('') == 'status'

@@ -31,11 +31,15 @@ subjects:
 # CSINode.
 {{ include "ha-sidecar.policyHead" (dict "root" . "part" "node-monitor" "account" $account) }}
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
     resourceRules:
       - apiGroups: [storage.k8s.io]
         apiVersions: ["*"]
         operations: [UPDATE]
         resources: [csinodes]
+        scope: "*"
   variables:
     - name: node
       expression: request.userInfo.extra[?'authentication.kubernetes.io/node-name'][?0].orValue('')
