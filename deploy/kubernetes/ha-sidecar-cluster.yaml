@@ -834,7 +834,6 @@ spec:
             - --moves-per-minute=120
             - --evict-deadline=60s
             - --evict-grace-max=30s
-            - --hold-off=15s
             - --health-interval=30s
             - --health-confirm-after=10s
             - --leader-election-lease-duration=15s

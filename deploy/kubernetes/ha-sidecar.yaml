@@ -621,7 +621,6 @@ spec:
             - --moves-per-minute=120
             - --evict-deadline=60s
             - --evict-grace-max=30s
-            - --hold-off=15s
             - --health-interval=30s
             - --health-confirmations=3
             - --health-confirm-after=10s

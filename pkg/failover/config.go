@@ -181,6 +181,8 @@ type Policy struct {
 	// HoldOff is how long nothing moves after Run starts, which is after every
 	// start of the process and every change of leader.
 	HoldOff time.Duration
+	// StandbySkipsHoldOff exempts the pods of a failed node from HoldOff, if this process has observed the nodes as a standby.
+	StandbySkipsHoldOff bool
 	// MovesPerMinute is how many pods may be moved in any 60 seconds, by this
 	// leader and the ones before it. A closure larger than that goes alone.
 	MovesPerMinute int

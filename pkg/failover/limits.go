@@ -22,7 +22,8 @@ func observe(c *clusterView) budget.Observation {
 		Now: c.now, Started: c.Started, Complete: c.Synced,
 		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), JustReturned: countJustReturned(c), Excluded: findExcluded(c), Silent: c.Evidence.Silent,
 		Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c), StorageMayBeDown: findFailingStorage(c), Hanging: findHanging(c),
-		Present: findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateOf, UsersOf: userFinder(c),
+		Reconnecting: c.Evidence.Reconnecting,
+		Present:      findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateOf, UsersOf: userFinder(c),
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.holds)) {
 		if c.holds[name].Tainted && !isHeldOnlyForMounts(c, name) {

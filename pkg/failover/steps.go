@@ -45,7 +45,7 @@ var harmSteps = []step{
 // limitSteps ask whether the move may begin now.
 var limitSteps = []step{
 	ask((*budget.Budget).CheckBreaker),
-	ask((*budget.Budget).CheckHoldOff),
+	checkHoldOff,
 	whileAllowed(checkTrialIsHarmless),
 	whileAllowed(checkHeldDestinations),
 	whileAllowed(checkHeldNodes),
@@ -53,6 +53,16 @@ var limitSteps = []step{
 	checkOverdueNodes,
 	ask((*budget.Budget).CheckBackoff),
 	ask((*budget.Budget).CheckRate),
+}
+
+// checkHoldOff exempts the pods of a failed node, if this process has observed the nodes as a standby. The power fence
+// has no such exemption, because a standby has neither checked nor read the power devices.
+func checkHoldOff(s situation, m *plannedMove) move.Findings {
+	knowsNodes := s.Policy.StandbySkipsHoldOff && s.Evidence.SinceStandby
+	if knowsNodes && m.node.state.Failed() {
+		return nil
+	}
+	return s.limiter.CheckHoldOff(m.request)
 }
 
 // ask makes a step of the check of one limit.

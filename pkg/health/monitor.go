@@ -28,6 +28,8 @@ type Monitor struct {
 	leases  *nodestate.Leases
 	synced  []cache.InformerSynced
 
+	probesStarted sync.Once
+
 	// Owned by the event loop.
 	tracker *tracker
 	// reports tracks renewals of the node monitors' reports.
@@ -175,6 +177,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), m.synced...) {
 		return nil // ctx ended first.
 	}
+	m.leases.Lead(m.cfg.Clock.Now())
 	delivered, remove, err := m.addEventHandlers()
 	if err != nil {
 		return fmt.Errorf("watching objects: %w", err)
@@ -189,10 +192,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 		wg.Go(func() { m.writer.run(ctx) })
 	}
 	wg.Go(func() { m.loop(ctx) })
-	wg.Go(func() { m.leases.ProbeAPIServer(ctx, m.cfg.Drivers.Name()) })
-	if m.cfg.ProbePorts {
-		wg.Go(func() { m.leases.ProbePorts(ctx, m.triggerLeaseCheck) })
-	}
+	m.startProbes(ctx, &wg)
 	if m.cfg.Sweeper != nil {
 		wg.Go(func() { m.repeat(ctx, "ask the driver for the health of its volumes", nil, m.sweep) })
 	}
@@ -253,6 +253,12 @@ func (m *Monitor) loop(ctx context.Context) {
 	m.syncQueued(ctx, now)
 	m.restore(ctx, now)
 	m.inheritMounts()
+
+	// The first check may confirm a failure, so the limits must know of all other overdue nodes by then.
+	if m.Evidence().SinceStandby {
+		m.checkLeases(now)
+	}
+
 	m.publish(ctx, true)
 	timer := m.cfg.Clock.NewTimer(m.untilNext())
 	defer timer.Stop()

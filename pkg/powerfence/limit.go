@@ -83,6 +83,7 @@ func (c *Controller) countOffIfAllowed(node *v1.Node) bool {
 // noteMassFailure runs at each tick, because a short outage ends before any node has failed.
 func (c *Controller) noteMassFailure() {
 	if slices.ContainsFunc(c.cfg.Heartbeats.Overdue(), func(name string) bool { return !c.cfg.IsParked(name) }) {
-		c.limit.Observe(c.countNodes(c.listNodes()), c.cfg.Clock.Now())
+		count := c.countNodes(c.listNodes()).Without(c.cfg.Evidence.Evidence().Reconnecting)
+		c.limit.Observe(count, c.cfg.Clock.Now())
 	}
 }

@@ -21,8 +21,13 @@ type NodeEvidence struct {
 	Filtered []string
 	// Alive has the nodes whose Leases are late, and whose pods probably still work.
 	Alive map[string]SignOfLife
+	// Reconnecting are the nodes whose kubelets run, and stopped renewing their Leases together with a node of Unanswered.
+	// They have probably used the API server of that machine.
+	Reconnecting []string
 	// Rebooting has the nodes that have announced a shutdown, with the time by which they would be back from a reboot.
 	Rebooting map[string]time.Time
+	// SinceStandby is true if this process had observed the nodes without a gap before it became the leader.
+	SinceStandby bool
 }
 
 // SignOfLife is what the kubelet's port shows of a node that does not renew its Lease.

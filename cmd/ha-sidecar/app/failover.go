@@ -109,6 +109,7 @@ func (o *Options) policy(drivers volume.Drivers) failover.Policy {
 	}
 	policy.StormWindow = health.ConfirmedWithin(o.Health.Interval, o.Health.Confirmations, o.Health.ConfirmAfter)
 	policy.EarlyTrial = !o.given("storm-cooldown")
+	policy.StandbySkipsHoldOff = !o.given("hold-off")
 	return policy
 }
 
@@ -149,7 +150,13 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 		return nil, err
 	}
 	c.decider = decider
-	tasks := []task{{name: controllerFailover, run: decider.Run}}
+	tasks := []task{{name: controllerFailover, run: func(ctx context.Context) error {
+		// A former standby may fence at once, and must not take a tenant's Lease for that of an attacher.
+		if d.others != nil {
+			d.others.AwaitFirstCheck(ctx)
+		}
+		return decider.Run(ctx)
+	}}}
 	if d.driver == nil || c.attacher != nil {
 		more, err := buildMover(d, c, policy, failing)
 		if err != nil {

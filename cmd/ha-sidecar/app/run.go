@@ -176,6 +176,9 @@ func (p *process) main(ctx context.Context) (err error) {
 	if p.driver != nil && p.opts.elects() {
 		group.Go("blockers", func(ctx context.Context) error { return p.reportBlockers(ctx, p.name(), blockedEvents) })
 	}
+	if built.monitor != nil && p.opts.elects() && !p.opts.failoverIsOff() {
+		group.Go("standby", built.monitor.Observe)
+	}
 	group.Go("leader", func(ctx context.Context) error {
 		defer close(drained)
 		return p.lead(ctx, tasks)

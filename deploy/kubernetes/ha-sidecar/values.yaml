@@ -63,7 +63,8 @@ failover:
   movesPerMinute: 120
   evictDeadline: 60s
   evictGraceMax: 30s
-  holdOff: 15s
+  # A new leader moves no pod for this long. Empty: 15s, but no wait for a node that it saw fail as a standby.
+  holdOff: ""
   # -- Beside a driver: none; detach, if its ControllerUnpublishVolume really revokes access; or
   # network, if it serves NetworkFence of csi-addons. network reads the storage's secrets: see
   # rbac.secretNamespaces.

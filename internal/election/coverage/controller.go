@@ -11,6 +11,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -58,12 +59,18 @@ func New(cfg Config) *Controller { return &Controller{cfg: cfg, csiDrivers: cfg.
 func (c *Controller) Run(ctx context.Context) error {
 	leases, namespace := c.cfg.Leases, c.cfg.OwnLease.Namespace
 	cache.WaitForCacheSync(ctx.Done(), c.cfg.CSIDrivers.Informer().HasSynced, leases.informer.HasSynced)
+	markChecked := sync.OnceFunc(func() { close(leases.checked) })
 	err := wait.PollUntilContextCancel(ctx, Interval, true, func(ctx context.Context) (bool, error) {
 		leases.updateTrust(ctx, namespace)
 		c.reportIgnored(ctx)
 		all, _ := c.csiDrivers.List(labels.Everything()) // listers do not fail
 		c.reportDrivers(ctx, all)
-		return false, leases.checkOnlyCluster(namespace)
+		if err := leases.checkOnlyCluster(namespace); err != nil {
+			return false, err
+		}
+
+		markChecked()
+		return false, nil
 	})
 	if ctx.Err() != nil {
 		return nil //nolint:nilerr // it is that of ctx

@@ -41,6 +41,8 @@ type Leases struct {
 	informer cache.SharedIndexInformer
 	byName   kube.Index[coordinationv1.Lease]
 	trust    atomic.Pointer[trust]
+	// checked is closed once the Controller has read the roles for the first time.
+	checked chan struct{}
 }
 
 // trust is the result of one reading of the roles. With the zero value every lease counts.
@@ -66,7 +68,7 @@ func (t *trust) isCurrent(others sets.Set[string]) bool {
 
 // NewLeases creates an informer, which the caller runs.
 func NewLeases(client kubernetes.Interface) (l *Leases, err error) {
-	l = &Leases{client: client}
+	l = &Leases{client: client, checked: make(chan struct{})}
 	l.trust.Store(&trust{})
 	if l.informer, err = kube.NewElectionInformer(client); err != nil {
 		return nil, err
@@ -76,6 +78,14 @@ func NewLeases(client kubernetes.Interface) (l *Leases, err error) {
 	}
 	l.byName, err = kube.NewIndex(l.informer, "name", func(lease *coordinationv1.Lease) []string { return []string{lease.Name} })
 	return l, err
+}
+
+// AwaitFirstCheck returns once the Controller has sorted out the Leases that any tenant could have written, or ctx ends.
+func (l *Leases) AwaitFirstCheck(ctx context.Context) {
+	select {
+	case <-l.checked:
+	case <-ctx.Done():
+	}
 }
 
 // Informer watches the Leases of all namespaces.

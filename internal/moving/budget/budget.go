@@ -61,7 +61,9 @@ type Observation struct {
 	// Nodes counts the nodes that have a driver and are meant to work. Down are those of them that are not Ready.
 	Nodes int
 	Down  []string
-	// JustReturned is how many of the others have been Ready for less than ReturnWithin.
+	// Reconnecting are the nodes whose kubelets seem to have lost only the API server of a dead machine.
+	Reconnecting []string
+	// JustReturned is how many nodes have been Ready for less than ReturnWithin.
 	JustReturned int
 	// Silent and Excluded are as in Count.
 	Silent, Excluded []string

@@ -58,6 +58,10 @@ func (b *Budget) driversOf(volumes []volume.Handle) (drivers []string) {
 func (b *Budget) advanceBreakers() {
 	open := map[string]Breaker{}
 	for _, driver := range b.seen.Drivers {
+		if b.awaitsReconnects(driver) {
+			continue
+		}
+
 		breaker := b.timeFirstTrial(driver, b.ledger.Breakers[driver])
 		breaker = breaker.next(b.seen.Now, b.limits.Cooldown, b.domainOf(driver), b.trialsUnderWay(driver))
 		if breaker.Open {
@@ -65,6 +69,19 @@ func (b *Budget) advanceBreakers() {
 		}
 	}
 	b.ledger.Breakers = open
+}
+
+// awaitsReconnects reports whether only reconnecting kubelets take a closed breaker over its limit. The moves wait for
+// them, but the breaker does not open, since it would stay open for a minute after they are back.
+func (b *Budget) awaitsReconnects(driver string) bool {
+	if len(b.seen.Reconnecting) == 0 || b.ledger.Breakers[driver].Open {
+		return false
+	}
+
+	all := b.domainOf(driver)
+	others := all
+	others.Count = all.Without(b.seen.Reconnecting)
+	return all.exceedsLimit() && !others.exceedsLimit()
 }
 
 // timeFirstTrial sets the end of an open breaker's first pause, by what fails now.
@@ -184,6 +201,12 @@ func (b *Budget) awaitReturns(driver string) move.Findings {
 }
 
 func (b *Budget) checkUnconfirmed(driver string) move.Findings {
+	// If those kubelets do not come back, this is a mass failure after all.
+	if b.awaitsReconnects(driver) {
+		return move.Findings{{Reason: move.StormSuspected, Detail: fmt.Sprintf(
+			"the kubelets of %s have stopped reporting too, and may have used the API server of the dead machine; they have time to reconnect", text.Names(b.seen.Reconnecting))}}
+	}
+
 	d := b.domainOf(driver)
 	more := slices.DeleteFunc(union(b.seen.Unconfirmed[driver], b.seen.Unconfirmed[AllDrivers]), d.has)
 	d.Failing = union(d.Failing, more)

@@ -40,6 +40,15 @@ func (c Count) Including(selects func(node string) bool) Count {
 	return c
 }
 
+// Without returns the count in which some of the failing nodes work. Their names are sorted.
+func (c Count) Without(working []string) Count {
+	c.Failing = slices.DeleteFunc(slices.Clone(c.Failing), func(node string) bool {
+		_, found := slices.BinarySearch(working, node)
+		return found
+	})
+	return c
+}
+
 // lacksMajorityWith reports whether at most half of all nodes would work if some more failed. One of two nodes may fail.
 func (c Count) lacksMajorityWith(more int) bool {
 	down := len(c.Failing) + len(c.Excluded) + more

@@ -31,6 +31,16 @@ func (a *availability) record(began time.Time, answered bool) {
 	a.last = began
 }
 
+// restart counts no time before now.
+func (a *availability) restart(now time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if !a.since.IsZero() {
+		a.since = now
+	}
+}
+
 func (a *availability) availableFor(now time.Time) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -109,7 +109,10 @@ func (l *Leases) majorityAnswers(now time.Time) bool {
 func (l *Leases) Evidence() volume.NodeEvidence {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.evidence
+
+	evidence := l.evidence
+	evidence.SinceStandby = l.standby.keptObservations
+	return evidence
 }
 
 // NoteReadsOff records whether the node's power device, such as its BMC, reports the machine as off. The device must be

@@ -82,7 +82,8 @@ type Leases struct {
 	// shutdowns has the time at which each node was seen to announce its shutdown.
 	shutdowns map[string]time.Time
 	// failed has the nodes that are confirmed to be down.
-	failed map[string]failure
+	failed  map[string]failure
+	standby standby
 }
 
 type failure struct {
@@ -113,6 +114,8 @@ type observation struct {
 	unknownAt time.Time
 	// waitingSince is when the node began to await the others.
 	waitingSince time.Time
+	// reconnection is the last one of its kubelet. Unlike the other fields, it outlasts a renewal.
+	reconnection reconnection
 }
 
 // NewLeases knows no node yet. Its owner calls Sync for each change of a Lease and TrackShutdown for each of a Node,
@@ -165,7 +168,7 @@ func (l *Leases) sync(node string, now time.Time) (renewed bool) {
 		l.evidenceStands, l.nextProbeAt = false, time.Time{}
 	}
 	if renewed || !known {
-		seen = observation{renewTime: renewTimeOf(lease), at: now, renewed: renewed, lateAfter: l.cfg.Grace}
+		seen = observation{renewTime: renewTimeOf(lease), at: now, renewed: renewed, lateAfter: l.cfg.Grace, reconnection: seen.reconnectionAfterRenewal(now)}
 	}
 	if seconds := lease.Spec.LeaseDurationSeconds; seconds != nil {
 		seen.grace = time.Duration(*seconds) * time.Second * 11 / 20
@@ -224,6 +227,7 @@ func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 	before := l.evidence
 	l.evidence, l.silent = l.evaluatePorts(now)
 	l.evidence.Alive, l.evidence.Rebooting = l.findSignsOfLife(now), l.findRebooting(now)
+	l.evidence.Reconnecting = l.findReconnecting(l.evidence, now)
 	l.oldestRenewal = l.findOldestRenewal(now)
 	var overdue []string
 	for node, seen := range l.seen {

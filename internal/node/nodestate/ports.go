@@ -22,6 +22,9 @@ const (
 	// filteredInterval is the longest pause between two probes of a working node whose port does not answer. A firewall
 	// seldom changes, and may hide thousands of ports.
 	filteredInterval = 10 * time.Minute
+	// renewalShowsWithin is how long after a kubelet's exit its last renewal may still arrive, as through a watch that
+	// has had to reconnect.
+	renewalShowsWithin = 15 * time.Second
 	// maxWitnesses bounds the sample of the other nodes, and maxDials the connections at one time.
 	maxWitnesses = 64
 	maxDials     = 256
@@ -31,9 +34,33 @@ const (
 type port struct {
 	// probedAt is when the last probe began. missedSince is when the first of those began that got no answer, or zero.
 	probedAt, missedSince time.Time
+	// refusedSince is when the first refused probe began since the port last accepted one, or zero.
+	refusedSince time.Time
 }
 
 func (p port) answers() bool { return !p.probedAt.IsZero() && p.missedSince.IsZero() }
+
+// after returns what is known after one more probe, and what that probe means. renewedAt is when the node's Lease was
+// last seen to change.
+func (p port) after(result probeResult, began, renewedAt time.Time) (port, probeResult) {
+	next := port{probedAt: began}
+	if result == portSilent {
+		next.missedSince = cmp.Or(p.missedSince, began)
+		next.refusedSince = p.refusedSince // A firewall limits the rate of its refusals.
+	}
+	if result != portRefuses {
+		return next, result
+	}
+
+	// A kubelet that renews its Lease also listens. So it is a firewall that refuses, and it would refuse for a dead
+	// machine too.
+	next.refusedSince = cmp.Or(p.refusedSince, began)
+	if renewedAt.Sub(next.refusedSince) >= renewalShowsWithin {
+		next.missedSince = next.refusedSince
+		return next, portSilent
+	}
+	return next, result
+}
 
 // ProbePorts connects to the ports of kubelets until ctx ends, and calls changed after each round.
 func (l *Leases) ProbePorts(ctx context.Context, changed func()) {
@@ -67,6 +94,8 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 		p := l.ports[name]
 		var interval time.Duration
 		switch late := seen.isLate(now); {
+		case !late && p.answers() && !p.refusedSince.IsZero():
+			interval = 0 // until the next renewal shows who refuses
 		case !late && p.answers(), late && l.isKnownOff(name):
 			continue
 		case !late && p.missedSince.After(seen.at):
@@ -143,17 +172,16 @@ func (l *Leases) recordProbes(began time.Time, names []string, results []probeRe
 	defer l.mu.Unlock()
 	l.evidenceStands, l.nextProbeAt = false, time.Time{}
 	for i, name := range names {
+		// A probe that is older than the first reading of the Lease would make a dead node look filtered.
 		seen, known := l.seen[name]
-		if !known {
+		if !known || !seen.renewed && began.Before(seen.at) {
 			continue
 		}
-		p := port{probedAt: began}
-		if results[i] == portSilent {
-			p.missedSince = cmp.Or(l.ports[name].missedSince, began)
-		}
+
+		p, result := l.ports[name].after(results[i], began, seen.at)
 		if seen.isLate(began) {
 			seen.answered = seen.answered || p.answers()
-			seen.life = seen.life.after(results[i], began)
+			seen.life = seen.life.after(result, began)
 		}
 		l.seen[name], l.ports[name] = seen, p
 	}

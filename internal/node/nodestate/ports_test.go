@@ -26,6 +26,27 @@ func TestFilteredNodeIsProbedAgainWithBackoff(t *testing.T) {
 	}
 }
 
+func TestOneLostRefusalLeavesAPortFiltered(t *testing.T) {
+	now := time.Now()
+	p := port{probedAt: now, missedSince: now.Add(-time.Minute), refusedSince: now.Add(-time.Minute)}
+
+	p, _ = p.after(portSilent, now.Add(time.Second), now)
+	if p, result := p.after(portRefuses, now.Add(2*time.Second), now); p.answers() || result.showsLife() {
+		t.Errorf("the firewall counts as the machine: %+v", p)
+	}
+}
+
+func TestProbeFromBeforeATakeoverMakesNoPortFiltered(t *testing.T) {
+	now := time.Now()
+	l := NewLeases(Config{})
+	l.seen["n"] = observation{at: now, lateAfter: time.Minute}
+
+	l.recordProbes(now.Add(-time.Second), []string{"n"}, []probeResult{portSilent})
+	if l.isFiltered("n") {
+		t.Error("a node that has never renewed its Lease counts as filtered")
+	}
+}
+
 // BenchmarkSecondAtRest measures the periodic checks of one second, for 5,000 nodes that renew their Leases.
 func BenchmarkSecondAtRest(b *testing.B) {
 	now := time.Now()

@@ -19,27 +19,38 @@ const (
 	attacherRetryPeriod   = 5 * time.Second
 )
 
-var attacherReplicas = map[string]string{"n1": "attacher-a", "n2": "attacher-b"}
+var attacherReplicas = []string{"attacher-a", "attacher-b"}
 
 // attacherLeader is the holder of the attacher's Lease.
 type attacherLeader struct {
 	pod     string
 	renewed time.Time
+	// silentUntil is when the attacher on each node has a connection to the API server again.
+	silentUntil map[string]time.Time
 }
 
-func (w *world) deployAttacher() {
-	for _, node := range []string{"n1", "n2"} {
-		pod := newPod(attacherReplicas[node], node, "ReplicaSet")
+func (w *world) deployAttacher() { w.deployAttacherOn([]string{"n1", "n2"}) }
+
+// deployAttacherOn lets the pod on the first node lead.
+func (w *world) deployAttacherOn(nodes []string, args ...string) {
+	for i, node := range nodes {
+		pod := newPod(attacherReplicas[i], node, "ReplicaSet")
+		pod.Spec.Containers[0].Args = args
 		pod.Spec.Containers[0].Name = "csi-attacher"
 		w.deployments = append(w.deployments, pod.DeepCopy())
 		w.api.Add(pod)
 	}
 	w.api.Add(&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: attacherLease}})
-	w.attacherLeader = &attacherLeader{}
+	w.attacherLeader = &attacherLeader{silentUntil: map[string]time.Time{}}
 }
 
 func (w *world) canLead(pod *v1.Pod) bool {
-	return pod != nil && !kube.Finished(pod) && !w.machine(pod.Spec.NodeName).isSilent() && !w.apiDown
+	if pod == nil || kube.Finished(pod) || w.apiDown {
+		return false
+	}
+
+	node := pod.Spec.NodeName
+	return !w.machine(node).isSilent() && time.Now().After(w.attacherLeader.silentUntil[node])
 }
 
 func (w *world) runAttacherDeployment() {
@@ -47,8 +58,8 @@ func (w *world) runAttacherDeployment() {
 	if leader == nil {
 		return
 	}
-	for _, node := range []string{"n1", "n2"} {
-		if pod := w.podOfDeployment(attacherReplicas[node]); time.Since(leader.renewed) > attacherLeaseDuration && w.canLead(pod) {
+	for _, name := range attacherReplicas {
+		if pod := w.podOfDeployment(name); time.Since(leader.renewed) > attacherLeaseDuration && w.canLead(pod) {
 			w.logf("pod %s on %s is the active attacher", pod.Name, pod.Spec.NodeName)
 			w.renewAttacherLease(pod.Name)
 		}
@@ -66,5 +77,6 @@ func (w *world) renewAttacherLease(pod string) {
 		}
 		lease.Spec.RenewTime, lease.Spec.LeaseDurationSeconds = new(metav1.NowMicro()), new(int32(seconds(attacherLeaseDuration)))
 	})
-	*w.attacherLeader = attacherLeader{pod, time.Now()}
+	w.attacherLeader.pod = pod
+	w.attacherLeader.renewed = time.Now()
 }

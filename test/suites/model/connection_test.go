@@ -1,9 +1,13 @@
 package model
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"io"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	authorizationv1 "k8s.io/api/authorization/v1"
@@ -65,7 +69,7 @@ func (r *replica) connect() *rest.Config {
 
 // RoundTrip implements http.RoundTripper.
 func (c connection) RoundTrip(req *http.Request) (resp *http.Response, err error) {
-	if err := req.Context().Err(); err != nil {
+	if err := c.awaitConnection(req.Context()); err != nil {
 		return nil, err
 	}
 	if isOfFence(req.Context()) {
@@ -79,8 +83,38 @@ func (c connection) RoundTrip(req *http.Request) (resp *http.Response, err error
 			resp, err = c.serve(req)
 			c.w.noteRequest(req)
 		}
+		if req.Method != http.MethodGet && !strings.HasSuffix(req.URL.Path, "reviews") {
+			c.writes++
+		}
 	})
+
+	if err == nil && req.URL.Query().Has("watch") {
+		resp.Body = watchBody{resp.Body, func() error { return c.awaitConnection(req.Context()) }}
+	}
 	return resp, err
+}
+
+// awaitConnection returns once the replica's connection is not silent.
+func (r *replica) awaitConnection(ctx context.Context) error {
+	r.w.mu.Lock()
+	silence := time.Until(r.silentUntil)
+	r.w.mu.Unlock()
+
+	if silence > 0 {
+		return pause(ctx, silence)
+	}
+	return ctx.Err()
+}
+
+// watchBody holds back the events of a watch while its connection is silent.
+type watchBody struct {
+	io.ReadCloser
+	awaitConnection func() error
+}
+
+func (b watchBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	return n, cmp.Or(err, b.awaitConnection())
 }
 
 func (w *world) noteRequest(req *http.Request) {

@@ -25,7 +25,7 @@ const maxWaitForUnmount = 6 * time.Minute
 // runKubernetes is kube-controller-manager and the scheduler. They go on while only others have lost the API
 // server, which is the worse case.
 func (w *world) runKubernetes() {
-	if !w.hasControlPlane() || w.blackout {
+	if !w.hasControlPlane() || w.blackout || time.Now().Before(w.kubernetesStartedAt) {
 		return
 	}
 	for _, m := range w.machines {

@@ -37,6 +37,8 @@ func (w *world) portAt(address netip.AddrPort) portState {
 	w.do(func() {
 		for _, m := range w.machines {
 			switch {
+			case w.rejectsProbes:
+				state = portRefuses
 			case m.address != address.Addr().String(), m.isSilent(), m.filtered:
 			case m.cut:
 				state = m.portWhileCut

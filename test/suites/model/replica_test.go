@@ -47,6 +47,10 @@ type replica struct {
 
 	// The world's lock guards the rest.
 	dead bool
+	// silentUntil is when its connection to the API server passes data again.
+	silentUntil time.Time
+	// writes counts its requests that change an object.
+	writes int
 	// exit is the error with which the process has ended.
 	exit error
 	// lastWrites has the last write of the power fence to each Node.

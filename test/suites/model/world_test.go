@@ -96,6 +96,8 @@ type setup struct {
 	commonFlags []string
 	// fixedPlacement puts a successor on the last node that can take it, whatever the time.
 	fixedPlacement bool
+	// rejectsProbes is a NetworkPolicy that refuses each connection to a kubelet, as those of k3s do.
+	rejectsProbes bool
 	// idle starts no leader.
 	idle bool
 	// prepare runs before the first leader starts.
@@ -147,7 +149,7 @@ type world struct {
 	electionAt time.Time
 	// sidecarDownUntil delays the restart of the sidecar.
 	sidecarDownUntil time.Time
-	// blackout stops kube-controller-manager, and kubernetesStartedAt is when it last started.
+	// blackout stops kube-controller-manager, and kubernetesStartedAt is when it last started, or next will.
 	blackout            bool
 	kubernetesStartedAt time.Time
 	// evictionsSuspendedAt is when Kubernetes last found no Ready node.

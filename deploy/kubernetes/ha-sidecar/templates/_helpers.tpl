@@ -352,7 +352,9 @@ override-eviction-webhooks: overrideEvictionWebhooks
 - --moves-per-minute={{ int64 .Values.failover.movesPerMinute }}
 - --evict-deadline={{ .Values.failover.evictDeadline }}
 - --evict-grace-max={{ .Values.failover.evictGraceMax }}
+{{- if not (has (toJson .Values.failover.holdOff) (list "null" `""`)) }}
 - --hold-off={{ .Values.failover.holdOff }}
+{{- end }}
 - --health-interval={{ .Values.health.interval }}
 {{- if $driver }}
 - --health-confirmations={{ int64 .Values.health.confirmations }}

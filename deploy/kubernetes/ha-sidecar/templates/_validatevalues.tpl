@@ -9,10 +9,11 @@
 default of a key that is left blank. */}}
 {{- define "ha-sidecar.requiredValues" -}}
 durations: [sidecar.timeout, provisioner.nodeDeployment.baseDelay, provisioner.nodeDeployment.maxDelay,
-  failover.evictDeadline, failover.evictGraceMax, failover.holdOff, health.interval, health.confirmAfter,
+  failover.evictDeadline, failover.evictGraceMax, health.interval, health.confirmAfter,
   leaderElection.leaseDuration, leaderElection.renewDeadline, leaderElection.retryPeriod
   {{- if include "ha-sidecar.nodeMonitorEnabled" . }}, nodeMonitor.interval, nodeMonitor.timeout{{ end }}
   {{- if (.Values.failover).reconnectTimeout }}, failover.reconnectTimeout{{ end }}
+  {{- if (.Values.failover).holdOff }}, failover.holdOff{{ end }}
   {{- if ((.Values.monitoring).podMonitor).interval }}, monitoring.podMonitor.interval{{ end }}]
 others: [deployment.create, replicas, driver.socketName, driver.socketVolume, driver.attachRequired,
   sidecar.controllers, sidecar.workerThreads, sidecar.httpPort, sidecar.verbosity,

@@ -1,0 +1,62 @@
+package nodestate
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// When a machine with an API server loses power, the kubelets that used it are away for up to 55 seconds. They are no
+// further failures (ADR 63).
+
+// reconnection is a gap between two renewals of a Lease, during which the kubelet answered.
+type reconnection struct {
+	lostAt, backAt time.Time
+}
+
+// reconnectionAfterRenewal returns the node's last reconnection, given that it has just renewed its Lease.
+func (s observation) reconnectionAfterRenewal(now time.Time) reconnection {
+	if s.life.result == kubeletAnswers {
+		return reconnection{lostAt: s.at, backAt: now}
+	}
+	return s.reconnection
+}
+
+// findReconnecting returns the value of volume.NodeEvidence.Reconnecting, given the other evidence.
+func (l *Leases) findReconnecting(e volume.NodeEvidence, now time.Time) (names []string) {
+	if len(e.Unanswered) == 0 || l.cfg.ReconnectTimeout == 0 {
+		return nil
+	}
+
+	for name := range l.seen {
+		lostAt, reconnects := l.reconnectingSince(name, e.Alive[name], now)
+		stoppedWithIt := func(dead string) bool {
+			seen := l.seen[dead]
+			return dead != name && seen.renewed && seen.at.Sub(lostAt).Abs() <= seen.lateAfter
+		}
+
+		// Kubelets that lose the API server for no visible reason are a mass failure, whose last node gets time to return.
+		if reconnects && slices.ContainsFunc(e.Unanswered, stoppedWithIt) {
+			names = append(names, name)
+		}
+	}
+
+	slices.Sort(names)
+	return names
+}
+
+// reconnectingSince returns a kubelet's last renewal before it lost its connection, if it still has time to recover.
+func (l *Leases) reconnectingSince(name string, life volume.SignOfLife, now time.Time) (lostAt time.Time, reconnects bool) {
+	seen := l.seen[name]
+	if _, failed := l.failed[name]; failed {
+		return time.Time{}, false
+	}
+
+	if life.KubeletAnswers {
+		return seen.at, life.FailsAt.IsZero() || now.Before(life.FailsAt)
+	}
+
+	// A kubelet renews its Lease some seconds before it reports its node as Ready again.
+	return seen.reconnection.lostAt, now.Sub(seen.reconnection.backAt) < RenewedWithin
+}

@@ -1,0 +1,73 @@
+package model
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+func TestKubeletOnTheDeadAPIServerOpensNoBreaker(t *testing.T) {
+	for name, c := range map[string]struct {
+		setup setup
+		lost  []string
+	}{
+		"one of three":    {setup{nodes: 3, detachFence: true, noPower: true}, []string{"n2"}},
+		"both survivors":  {setup{nodes: 3, detachFence: true, noPower: true}, []string{"n0", "n2"}},
+		"four of twelve":  {setup{nodes: 12, detachFence: true, noPower: true}, []string{"n2", "n3", "n4", "n5"}},
+		"the power fence": {setup{nodes: 3}, []string{"n2"}},
+	} {
+		for _, away := range []time.Duration{56 * time.Second, 80 * time.Second} {
+			t.Run(fmt.Sprint(name, " for ", away), func(t *testing.T) {
+				c.setup.defaultLimit = true
+				play(t, c.setup, func(w *world) {
+					w.spreadRenewals()
+					w.each(isolate, "n1")
+					w.each(loseAPIServer, c.lost...)
+					w.run(away)
+					w.wantNoStorageFence()
+					w.wantSwitched()
+
+					w.each(func(m *machine) { endCut(w, m) }, c.lost...)
+					w.await("the pod runs elsewhere", 15*time.Second, func() bool { return w.runsWell("db-1") && w.podOf("db-1").Spec.NodeName != "n1" })
+				})
+			})
+		}
+	}
+}
+
+func TestKubeletThatNeverReconnectsOpensTheBreaker(t *testing.T) {
+	play(t, setup{nodes: 6, defaultLimit: true, detachFence: true, noPower: true}, func(w *world) {
+		w.spreadRenewals()
+		w.each(isolate, "n1")
+		w.each(loseAPIServer, "n2")
+		w.run(2 * time.Minute)
+
+		w.wantNoStorageFence()
+		if w.pages(); !w.pager.breakerOpen {
+			t.Error("the breaker is closed")
+		}
+	})
+}
+
+func TestLastKubeletHasAMinuteToReconnectIfNoMachineHasDied(t *testing.T) {
+	play(t, setup{nodes: 3, defaultLimit: true, detachFence: true, noPower: true}, func(w *world) {
+		w.spreadRenewals()
+		w.each(loseAPIServer, "n0", "n1", "n2")
+		w.run(90 * time.Second)
+		w.each(func(m *machine) { endCut(w, m) }, "n0", "n2")
+		w.run(55 * time.Second)
+		w.wantNoStorageFence()
+	})
+}
+
+func TestPortThatRefusesWhileItsKubeletRenewsIsFiltered(t *testing.T) {
+	play(t, setup{nodes: 3, defaultLimit: true, detachFence: true, noPower: true, rejectsProbes: true}, func(w *world) {
+		w.run(time.Minute)
+		w.wantMention(w.problem(status.ProbeBlocked), "n1")
+
+		w.each(w.unplug, "n1")
+		w.await("all pods run", time.Minute, w.allRun)
+	})
+}

@@ -1,0 +1,145 @@
+package model
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+)
+
+// In these tests, ha-sidecar cluster has two replicas on three machines, and a real election.
+
+const (
+	// reconnectsWithin is the time of a ping and its timeout, and client-go's pause before it repeats a request.
+	reconnectsWithin = 5 * time.Second
+	holdOff          = 15 * time.Second
+)
+
+func threeMachines(flags ...string) setup {
+	return setup{nodes: 3, idle: true, defaultLimit: true, detachFence: true, noPower: true, flags: flags}
+}
+
+// startCandidate starts a replica that competes for the Lease.
+func (w *world) startCandidate() (r *replica) {
+	w.do(func() {
+		args := slices.Concat([]string{"--failover-mode=enforce"}, w.flags)
+		if !w.noPower {
+			args = append(args, "--power-config="+w.path)
+		}
+
+		candidate, ctx := w.newReplica()
+		candidate.leads.Store(true) // Its own election decides that.
+		candidate.start(ctx, w.program(true, args...))
+		r = candidate
+	})
+	w.run(3 * time.Second)
+	return r
+}
+
+func (w *world) startPair() (leader, standby *replica) {
+	leader = w.startCandidate()
+	standby = w.startCandidate()
+	w.spreadRenewals()
+	w.run(time.Minute)
+	return leader, standby
+}
+
+func (r *replica) silence(lasts time.Duration) { r.silentUntil = time.Now().Add(lasts) }
+
+// timeFenceByNewLeader returns how long after it has taken the Lease a standby holds n1.
+func (w *world) timeFenceByNewLeader(standby *replica) time.Duration {
+	w.t.Helper()
+	w.await("the standby leads", 2*time.Minute, func() bool { return standby.writes > 0 })
+	began := time.Now()
+
+	w.await("n1 is held", 3*time.Minute, func() bool { return w.isHeld("n1") })
+	return time.Since(began)
+}
+
+func TestStandbyWritesNothing(t *testing.T) {
+	play(t, threeMachines(byLease), func(w *world) {
+		_, standby := w.startPair()
+		w.each(w.unplug, "n1")
+		w.run(2 * time.Minute)
+		w.await("the leader has moved the pod alone", 0, func() bool { return w.allRun() && standby.writes == 0 })
+	})
+}
+
+func TestStandbyThatKnowsTooLittleWaitsLikeANewProcess(t *testing.T) {
+	for name, prepare := range map[string]func(*world) (standby *replica){
+		"it has just started": func(w *world) *replica {
+			leader := w.startCandidate()
+			w.run(time.Minute)
+			w.each(w.unplug, "n1")
+			w.do(leader.kill)
+			return w.startCandidate()
+		},
+		"it was cut off": func(w *world) *replica {
+			leader, standby := w.startPair()
+			w.do(func() { standby.silence(time.Minute) })
+			w.run(5 * time.Second)
+			w.each(w.unplug, "n1")
+			w.do(leader.kill)
+			return standby
+		},
+		"it has seen all nodes fall silent": func(w *world) *replica {
+			leader, standby := w.startPair()
+			w.each(isolate, "n0", "n1", "n2")
+			w.run(35 * time.Second)
+			w.each(func(m *machine) { endCut(w, m) }, "n0", "n2")
+			w.do(leader.kill)
+			return standby
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, threeMachines(byLease), func(w *world) {
+				if took := w.timeFenceByNewLeader(prepare(w)); took < holdOff {
+					t.Errorf("the new leader acts after %v", took)
+				}
+			})
+		})
+	}
+}
+
+func TestHoldOffThatAUserHasSetAppliesToAStandby(t *testing.T) {
+	for _, given := range []time.Duration{holdOff, time.Minute} {
+		play(t, threeMachines(byLease, fmt.Sprint("--hold-off=", given)), func(w *world) {
+			leader, standby := w.startPair()
+			w.each(w.unplug, "n1")
+			w.do(leader.kill)
+
+			if took := w.timeFenceByNewLeader(standby); took < given {
+				t.Errorf("the new leader acts after %v, with a hold-off of %v", took, given)
+			}
+		})
+	}
+}
+
+func TestStandbyThatSawAMassFailureEndWaitsLikeANewProcess(t *testing.T) {
+	s := threeMachines(byLease)
+	s.nodes = 6
+	play(t, s, func(w *world) {
+		leader, standby := w.startPair()
+		w.each(isolate, "n1", "n2")
+		w.run(35 * time.Second)
+		w.each(func(m *machine) { endCut(w, m) }, "n2")
+		w.do(leader.kill)
+
+		if took := w.timeFenceByNewLeader(standby); took < holdOff {
+			t.Errorf("the new leader acts after %v", took)
+		}
+	})
+}
+
+func TestFormerStandbyKeepsTheHoldOffForThePowerFence(t *testing.T) {
+	play(t, setup{nodes: 3, idle: true, defaultLimit: true, flags: []string{byLease}}, func(w *world) {
+		leader, standby := w.startPair()
+		w.each(isolate, "n1")
+		w.do(leader.kill)
+		w.await("the standby leads", time.Minute, func() bool { return standby.writes > 0 })
+
+		w.run(holdOff - 2*time.Second)
+		w.wantSwitched()
+		w.await("the machine is off", holdOff, func() bool { return !w.machine("n1").on })
+	})
+}
