@@ -65,7 +65,7 @@ func (r *readings) note(s silence, result error, now time.Time) {
 	r.byNode[s.node] = next
 }
 
-// noteStart takes the time at which a platform reports that it has started the machine. Only the first start since the node
+// noteStart takes the time at which the machine has started, by its platform or after a blackout. Only the first start since the node
 // fell silent counts, so that a machine which keeps restarting is switched off in the end.
 func (r *readings) noteStart(s silence, at time.Time) {
 	next := r.get(s)
@@ -116,15 +116,30 @@ func (c *Controller) readBeforeReboots(ctx context.Context) {
 	}
 }
 
-// readAgain reports whether a machine is still to be switched off, where that rests on a reading, which may be a minute old.
+// readAgain reports whether a machine is still to be switched off. It reads the power first where that matters, since the
+// last reading may be a minute old.
 func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m method) (bool, error) {
+	if isBeingFenced(node.Node) {
+		return true, nil
+	}
+
+	blackoutEndedAt, err := c.readEndOfBlackout(ctx, node)
+	if err != nil {
+		return false, err
+	}
+
 	s, isReboot := silence{node.Name, node.renewTime}, slices.Contains(c.cfg.Reboots(), node.Name)
 	// Under a quota, the last reading may have missed a shutdown, after which the machine must stay off.
 	restsOnReading := isReboot || c.readings.get(s).isOff || m[0].hasQuota()
-	if !restsOnReading || isBeingFenced(node.Node) {
-		return true, nil
+	if restsOnReading || !blackoutEndedAt.IsZero() {
+		c.readings.note(s, c.call.verifyOff(ctx, m, nil), c.cfg.Clock.Now())
 	}
-	c.readings.note(s, c.call.verifyOff(ctx, m, nil), c.cfg.Clock.Now())
+
+	// A machine that has power again like the others is probably still booting.
+	if readsOn := !c.readings.get(s).onSince.IsZero(); readsOn {
+		c.readings.noteStart(s, blackoutEndedAt)
+	}
+
 	if !c.isWanted(node, false) || c.cfg.Clock.Now().Before(c.bootEndsAt(node.Node)) {
 		return false, nil
 	}

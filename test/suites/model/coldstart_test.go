@@ -40,10 +40,7 @@ func (c coldStart) cutPower(d *day) {
 	d.do(func() {
 		d.setBlackout(false)
 		for i, m := range machines {
-			usual := m.bootTime
-			m.bootTime = c.kubeletsAfter[i]
-			d.powerOn(m)
-			m.bootTime = usual
+			d.bootIn(m, c.kubeletsAfter[i])
 		}
 
 		// A machine that is much later than the others looks like a slow reboot without a cordon.

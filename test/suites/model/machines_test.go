@@ -206,12 +206,24 @@ func (w *world) renew(m *machine) {
 func (w *world) reportStatus(m *machine) {
 	if w.nodes[m.name] == nil {
 		w.api.Add(newNode(m))
+	} else if w.nodes[m.name].Status.NodeInfo.BootID != m.bootID() {
+		w.reportNewSandboxes(m)
 	}
 	w.editNode(m.name, func(node *v1.Node) {
 		node.Status.NodeInfo.BootID, node.Status.Conditions = m.bootID(), ready(conditionOf(!m.notReady))
 		node.Status.VolumesInUse = m.volumesInUse()
 	})
 	w.reportInterfaces(m)
+}
+
+// reportNewSandboxes is what a boot does to the pods that ran before it.
+func (w *world) reportNewSandboxes(m *machine) {
+	for _, pod := range w.podsOn(m.name) {
+		if sandbox := podCondition(pod, v1.PodReadyToStartContainers); sandbox.Status == v1.ConditionTrue {
+			sandbox.LastTransitionTime = metav1.Now()
+			w.editPod(pod.Name, func(pod *v1.Pod) { setCondition(pod, sandbox) })
+		}
+	}
 }
 
 // addressOf is where the storage sees the mount of a volume.

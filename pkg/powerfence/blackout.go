@@ -1,0 +1,57 @@
+package powerfence
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+)
+
+// After a blackout one machine may boot minutes later than the others, and no leader has seen it start (ADR 63).
+
+// bootWitnesses is how many of the working nodes stand for all.
+const bootWitnesses = 3
+
+// readEndOfBlackout returns when most working nodes have booted, if they did so recently and after a failed node's last
+// renewal. Otherwise it returns zero.
+func (c *Controller) readEndOfBlackout(ctx context.Context, failed nodeWithLease) (time.Time, error) {
+	working := slices.DeleteFunc(c.listNodes(), func(node *v1.Node) bool { return !c.isUp(node) })
+	witnesses := min(bootWitnesses, len(working))
+	now := c.cfg.Clock.Now()
+
+	var boots []time.Time
+	for i := range witnesses {
+		pods, err := c.readPodsOn(ctx, working[i*len(working)/witnesses].Name)
+		if err != nil {
+			return time.Time{}, err
+		}
+		if at := nodestate.BootSince(pods, failed.renewTime); now.Sub(at) < bootsWithin {
+			boots = append(boots, at)
+		}
+	}
+	if 2*len(boots) <= witnesses {
+		return time.Time{}, nil
+	}
+
+	// Clocks are often wrong after a blackout. One that is ahead must not lengthen the wait.
+	return slices.MinFunc(append(boots, now), time.Time.Compare), nil
+}
+
+// readPodsOn asks the API server's cache, because our own omits the times of the sandboxes.
+func (c *Controller) readPodsOn(ctx context.Context, node string) ([]v1.Pod, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	onNode := fields.OneTermEqualSelector("spec.nodeName", node)
+	list, err := c.cfg.Client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: onNode.String(), ResourceVersion: "0"})
+	if err != nil {
+		return nil, fmt.Errorf("listing the pods of node %s: %w", node, err)
+	}
+	return list.Items, nil
+}
