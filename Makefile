@@ -21,7 +21,7 @@ COSIGN := 3.0.4
 MOTO := 5.1.22
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
-CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-monitor demo-real test-real test-chaos bench-power bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
+CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-placements bench-monitor demo-real test-real test-chaos bench-power bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
 ifneq ($(CHECKED_GOAL),)
 MISSING := $(shell GO=$(GO) MICROMAMBA='$(MICROMAMBA)' RACE='$(RACE)' ./hack/needs.sh $(CHECKED_GOAL) $(SCENARIO))
 ifneq ($(MISSING),)
@@ -269,7 +269,7 @@ faults: $(RIG) $(ADDONS) $(BIN)/csi-attacher $(BIN)/snapshot-controller ## Kill 
 
 FIRST ?= 1
 HISTORIES ?= 1000
-PROPERTIES ?= TestRandomFaults TestMoreProtectionLosesNoRescue TestUntidyHistories TestNeverWorseThanKubernetesAlone TestOrdinaryDaysCostNothing TestSecondFailures TestOnCall
+PROPERTIES ?= TestRandomFaults TestMoreProtectionLosesNoRescue TestUntidyHistories TestNeverWorseThanKubernetesAlone TestOrdinaryDaysCostNothing TestSecondFailures TestOnCall TestRandomPlacements
 
 .PHONY: $(BIN)/model.test
 $(BIN)/model.test:
@@ -309,6 +309,10 @@ bench-failover: $(RIG) $(BIN)/benchfailover ## Measure failovers against kube-co
 .PHONY: bench-nodes
 bench-nodes: $(RIG) $(BIN)/csi-attacher $(BIN)/benchfailover ## Measure failovers off nodes that are powered off, or lose volumes, 2 h (root, /dev/fuse); ARGS="--node-runs=20" measures a part
 	@$(BIN)/benchfailover --out bench-out/nodes --failovers=0 --volumes=0 $(or $(ARGS),--node-runs=20 --node-volumes=100,1000 --default-runs=10 --mixed-runs=10 --monitored-runs=20)
+
+.PHONY: bench-placements
+bench-placements: $(RIG) $(BIN)/benchfailover ## Measure failovers off one of three nodes that takes a replica or its connection with it, 45 min (root, /dev/fuse); ARGS="--placement-runs=1 --placement-parallel=2" is shorter
+	@$(BIN)/benchfailover --out bench-out/placements --failovers=0 --volumes=0 --placement-runs=3 $(ARGS)
 
 .PHONY: bench-monitor
 bench-monitor: $(RIG) mkfs ## Measure the node monitor with 100 volumes under load, and the leader with 5,000 nodes' reports, 70 min; LOAD=10m is shorter (root, /dev/fuse)

@@ -9,6 +9,8 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
 func main() {
@@ -22,6 +24,9 @@ func main() {
 	flag.IntVar(&o.defaultRuns, "default-runs", 0, "nodes that are powered off with the defaults of Kubernetes, in each of four ways; 0 leaves them out")
 	flag.IntVar(&o.mixedRuns, "mixed-runs", 0, "times that a node with the leader, two drivers' volumes and a Terminating pod is powered off; 0 leaves them out")
 	flag.IntVar(&o.monitoredRuns, "monitored-runs", 0, "paths to volumes that are lost, where only the node monitors notice; 0 leaves them out")
+	flag.IntVar(&o.placements.runs, "placement-runs", 0, "power cuts on three nodes for each placement of the replicas and their connections; 0 leaves them out")
+	flag.IntVar(&o.placements.parallel, "placement-parallel", 1, "clusters that run these power cuts side by side")
+	flag.DurationVar(&o.placements.afterRenewal, "placement-after-renewal", rig.LeasePeriod/2, "time from the renewal of the node's Lease to each of these power cuts")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	err := run(ctx, o)

@@ -34,6 +34,8 @@ type Result struct {
 	Started time.Time `json:"started"`
 	CPUs    int       `json:"cpus"`
 	Phases  []*Phase  `json:"phases"`
+	// Placements is empty without --placement-runs.
+	Placements Placements `json:"placements,omitzero"`
 }
 
 // Phase is what was measured in one world.
@@ -107,15 +109,19 @@ func (p *Phase) print(w io.Writer) {
 
 // printBars prints each bar's result.
 func (r *Result) printBars(w io.Writer) {
-	_, _ = fmt.Fprintf(w, "\nBars, on %d CPUs:\n", r.CPUs)
+	var bars []Bar
 	for _, p := range r.Phases {
-		for _, b := range p.Bars {
-			verdict := "met"
-			if !b.Met {
-				verdict = "NOT MET"
-			}
-			_, _ = fmt.Fprintf(w, "  %-8s%s: %.3f s\n", verdict, b.What, b.Seconds)
+		bars = append(bars, p.Bars...)
+	}
+	bars = append(bars, r.Placements.Bars...)
+
+	_, _ = fmt.Fprintf(w, "\nBars, on %d CPUs:\n", r.CPUs)
+	for _, b := range bars {
+		verdict := "met"
+		if !b.Met {
+			verdict = "NOT MET"
 		}
+		_, _ = fmt.Fprintf(w, "  %-8s%s: %.3f s\n", verdict, b.What, b.Seconds)
 	}
 }
 

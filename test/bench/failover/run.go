@@ -25,6 +25,7 @@ type options struct {
 	defaultRuns        int
 	mixedRuns          int
 	monitoredRuns      int
+	placements         placementOptions
 }
 
 // nodes of each world.
@@ -85,7 +86,10 @@ func run(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	fmt.Print(preamble)
+
+	if len(phases) > 0 {
+		fmt.Print(preamble)
+	}
 	for _, p := range phases {
 		measured, failed := runPhase(ctx, out, p)
 		if failed != nil {
@@ -96,6 +100,12 @@ func run(ctx context.Context, o options) error {
 		measured.print(os.Stdout)
 		result.Phases = append(result.Phases, measured)
 	}
+
+	if err == nil && o.placements.runs > 0 {
+		result.Placements, err = measurePlacements(ctx, out, o.placements)
+		result.Placements.print(os.Stdout)
+	}
+
 	result.printBars(os.Stdout)
 	return errors.Join(err, result.save(filepath.Join(out, "failover.json")))
 }
