@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -164,6 +165,18 @@ func run(t *testing.T, code int, args ...string) (stdout, stderr string) {
 		t.Fatalf("init %q exits with %d, want %d: %s", args, got, code, &errs)
 	}
 	return out.String(), errs.String()
+}
+
+// wantOutput runs init on a cluster, and checks that the output has one text and lacks another. It ignores line breaks.
+func wantOutput(t *testing.T, build func(*world), has, lacks string) {
+	t.Helper()
+	serve(t, build)
+	out, _ := run(t, 0)
+
+	unwrapped := regexp.MustCompile(`\n *(# +)?`).ReplaceAllString(out, " ")
+	if !strings.Contains(unwrapped, has) || strings.Contains(unwrapped, lacks) {
+		t.Errorf("want %q and no %q in\n%s", has, lacks, out)
+	}
 }
 
 func contentOf(t *testing.T, path string) string {

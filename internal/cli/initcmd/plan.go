@@ -44,6 +44,7 @@ func makePlan(c *cluster, o options) plan {
 	p.unprotected = []string{"Every pod, until failover.mode is enforce. The pods of a hung or dead node also need a fence, and these files declare none."}
 	p.checkInputs()
 	p.checkDistribution()
+	p.checkKubeletDirs()
 	p.checkMachines()
 	p.checkControlPlane()
 	p.checkClasses()

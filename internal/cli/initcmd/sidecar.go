@@ -16,9 +16,7 @@ func (p *planner) sidecarAdvice(driver string) string {
 	known := catalog.DriverNamed(driver)
 	// Storage that runs on the nodes comes with an operator, except for Ceph without Rook.
 	hasOperator := known.OwnFailover != "" || strings.Contains(driver, "rook") || strings.Contains(driver, "trident")
-	// A platform that brings the driver of its disks also runs it.
-	isManaged := known.Platform != nil && slices.Contains([]distribution{openShift, autopilot, "GKE", "AKS"}, p.distribution)
-	if known.Local || hasOperator || isManaged || p.hasSidecar(driver) {
+	if known.Local || hasOperator || p.isManaged(driver) || p.hasSidecar(driver) {
 		return ""
 	}
 	for _, namespace := range p.namespacesOf(driver) {
@@ -28,6 +26,11 @@ func (p *planner) sidecarAdvice(driver string) string {
 		}
 	}
 	return ""
+}
+
+// isManaged reports whether the platform runs a driver, so that the user cannot change its pods.
+func (p *planner) isManaged(driver string) bool {
+	return catalog.DriverNamed(driver).Platform != nil && slices.Contains([]distribution{openShift, autopilot, "GKE", "AKS"}, p.distribution)
 }
 
 // namespacesOf returns where a driver's controller may run: beside the Leases of its sidecars, or beside its node plugin.

@@ -23,15 +23,18 @@ func (p *planner) chooseSteps() (steps []step) {
 	}
 	// Any namespace can have such a Lease, so no command sends credentials there.
 	if namespaces := p.installedIn(); len(namespaces) > 0 {
-		return append(steps, step{
+		steps = append(steps, step{
 			"Do not install again. Compare these files with your release's settings, and copy what you want.",
 			[]string{statusCommand, "helm list -n " + shellWord(namespaces[0]), "helm get values RELEASE -n " + shellWord(namespaces[0])},
 		})
+		return append(steps, p.attacherSteps()...)
 	}
+	steps = append(steps, p.imageSteps()...)
 	if p.image == "" {
 		steps = append(steps, step{text: "Fill in the image in " + valuesFile + "."})
 	}
 	steps = append(steps, p.installStep())
+	steps = append(steps, p.attacherSteps()...)
 	if len(p.fences) > 0 {
 		steps = append(steps, step{
 			"Drain a node. For each StorageClass that you use, run the test that " + valuesFile + " names. If it passes, uncomment the line of that class. Then uncordon the node.",
@@ -42,13 +45,18 @@ func (p *planner) chooseSteps() (steps []step) {
 		steps = append(steps, p.powerStep())
 	}
 	return append(steps,
-		step{"Apply your changes, and correct what status reports.", []string{p.helm("upgrade"), statusCommand}},
+		step{"Apply your changes, and correct what status reports.", []string{p.helm("upgrade"), p.rolloutStatus(), statusCommand}},
 		step{text: "Set failover.mode to enforce in " + valuesFile + ", uncomment the line scope, and repeat the previous step. " +
 			"Prove a failover with the drill of docs/guide.md. Then remove the line scope, to protect all pods."})
 }
 
+// rolloutStatus waits for the replicas alone. Helm's --wait also waits for the node monitor, and can fail while a node is down.
+func (p *planner) rolloutStatus() string {
+	return "kubectl rollout status deployment/ha-sidecar -n " + p.namespace
+}
+
 func (p *planner) helm(verb string) string {
-	return "helm " + verb + " ha-sidecar " + release.Chart() + " -n " + p.namespace + " -f " + shellWord(p.pathOf(valuesFile)) + " --wait"
+	return "helm " + verb + " ha-sidecar " + release.Chart() + " -n " + p.namespace + " -f " + shellWord(p.pathOf(valuesFile))
 }
 
 func (p *planner) installStep() step {
@@ -63,7 +71,7 @@ func (p *planner) installStep() step {
 		s.text += " The label admits privileged pods to the namespace, as the node monitor needs."
 		s.commands = append(s.commands, "kubectl label namespace "+p.namespace+" pod-security.kubernetes.io/enforce=privileged")
 	}
-	s.commands = append(s.commands, p.helm("install"))
+	s.commands = append(s.commands, p.helm("install"), p.rolloutStatus())
 	return s
 }
 

@@ -83,7 +83,8 @@ func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
 		advice = append(advice, "A StorageClass of driver "+driver+" can span several backends, and a fence test proves only the one that its volume is on. "+
 			"Keep failover.requireProof, and repeat the test until status asks for no other.")
 	}
-	if proposed == classfence.Detach && known.MayAttachAgain(true) {
+	// Any other driver gets a step that changes its attacher.
+	if proposed == classfence.Detach && known.MayAttachAgain(true) && p.isManaged(driver) {
 		advice = append(advice, "Pods may stay if a failed node also ran the active attacher of driver "+driver+", because a frozen attacher could undo the detach fence. "+
 			"If status forecasts that, "+move.AttacherMayThaw.Forecast().Remedy+".")
 	}
@@ -96,13 +97,27 @@ func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
 	if proposed == classfence.Network {
 		advice = append(advice, "With Rook, that toleration belongs in the CephCluster's placement. deploy/recipes/rook-cluster/ceph-cluster.yaml is the patch.")
 	}
-	if known.OwnFailover != "" {
+	if turnOn := known.OwnFailoverAdvice(); turnOn != "" {
+		advice = append(advice, sentence(turnOn)+" It may be all that moves a pod after a pulled cord, and ha-sidecar works beside it.")
+	} else if known.OwnFailover != "" {
 		advice = append(advice, "If you use "+known.OwnFailover+", keep it on. It may be all that moves a pod after a pulled cord, and ha-sidecar works beside it.")
 	}
 	if sidecar := p.sidecarAdvice(driver); sidecar != "" {
 		advice = append(advice, sidecar)
 	}
 	return advice
+}
+
+// mayUseDetach reports whether the detach fence is declared for a class, or is proposed for it.
+func (c *cluster) mayUseDetach(class *storagev1.StorageClass) bool {
+	driver := c.csiDrivers[classfence.DriverOf(class)]
+	if _, annotated := class.Annotations[classfence.Annotation]; annotated {
+		declared, _ := classfence.Declared(class, "", driver) // None if it is refused
+		return declared == classfence.Detach
+	}
+
+	proposed, _ := classfence.Propose(class, driver)
+	return proposed == classfence.Detach
 }
 
 func testCommand(class *storagev1.StorageClass, kind classfence.Kind) string {

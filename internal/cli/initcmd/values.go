@@ -48,14 +48,10 @@ func (p *planner) chooseValues() []setting {
 	if slices.ContainsFunc(p.nodes, isWindows) {
 		values = append(values, set("nodeSelector", "{kubernetes.io/os: linux}", "The cluster has Windows nodes, on which the image does not run."))
 	}
-	return append(values, distributionValues[p.distribution]...)
-}
-
-var distributionValues = map[distribution][]setting{
-	openShift: {set("openshift", "true", "OpenShift admits the pods only with the SecurityContextConstraints that this grants.")},
-	microK8s:  {section("nodeMonitor", set("kubeletDir", "/var/snap/microk8s/common/var/lib/kubelet", "MicroK8s mounts volumes below this directory."))},
-	k0s:       {section("nodeMonitor", set("kubeletDir", "/var/lib/k0s/kubelet", "k0s mounts volumes below this directory, unless you have moved it."))},
-	autopilot: {section("nodeMonitor", set("enabled", "false", "Autopilot refuses privileged pods."))},
+	if p.distribution == openShift {
+		values = append(values, set("openshift", "true", "OpenShift admits the pods only with the SecurityContextConstraints that this grants."))
+	}
+	return append(values, p.nodeMonitorValues()...)
 }
 
 func (p *planner) clusterValues() []setting {

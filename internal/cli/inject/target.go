@@ -99,9 +99,9 @@ func (o *objects) nodePlugins(driver string) []*workload {
 	return filter(plugins, func(w *workload) bool { return w.mentions(driver) })
 }
 
-// kubeletDir returns the directory below which a node plugin registers, or "" for any other workload.
-func (w *workload) kubeletDir() string {
-	for _, volume := range w.pod().Volumes {
+// KubeletDirOf returns the kubelet's directory if one of a pod's volumes is the kubelet's registry of plugins, or else "".
+func KubeletDirOf(volumes []v1.Volume) string {
+	for _, volume := range volumes {
 		if volume.HostPath == nil {
 			continue
 		}
@@ -109,6 +109,15 @@ func (w *workload) kubeletDir() string {
 			return path.Dir(dir)
 		}
 	}
+	return ""
+}
+
+// kubeletDir returns the directory below which a node plugin registers, or "" for any other workload.
+func (w *workload) kubeletDir() string {
+	if dir := KubeletDirOf(w.pod().Volumes); dir != "" {
+		return dir
+	}
+
 	for _, socket := range w.nodeSockets() {
 		if dir, _, found := strings.Cut(socket, "/plugins/"); found {
 			return dir

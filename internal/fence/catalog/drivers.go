@@ -45,12 +45,16 @@ type Driver struct {
 	MapsLUNs bool
 	// SpansBackends is true if the volumes of one StorageClass can be on several storage systems.
 	SpansBackends bool
+	// OneController is true if the driver's controller has no leader election, and so must not get a second replica.
+	OneController bool
 	// OnNodes is true if the storage itself usually runs on the cluster's nodes.
 	OnNodes bool
 	// Local is true if each volume is on the disks of one node, so that no fence can move its pod.
 	Local bool
 	// OwnFailover names what moves the pods of a dead node without ha-sidecar.
 	OwnFailover string
+	// TurnOn says how to turn OwnFailover on, if it is off by default.
+	TurnOn string
 	// Loses says which acknowledged writes any move can lose.
 	Loses string
 	// Run says what of the storage has run. Without it, only sources and manuals were read.
@@ -70,7 +74,7 @@ var Drivers = []Driver{
 		Unpublish: "reports a detach without revoking access (Ceph's fence is network)", Run: "Ceph",
 	},
 	{
-		Title: "NetApp Trident", Names: []string{"csi.trident.netapp.io"}, MapsLUNs: true, SpansBackends: true, Run: onLinuxTarget,
+		Title: "NetApp Trident", Names: []string{"csi.trident.netapp.io"}, MapsLUNs: true, SpansBackends: true, OneController: true, Run: onLinuxTarget,
 		Unpublish: "revokes access only with publish enforcement (SAN) or an export policy for each volume (NAS)",
 	},
 	{
@@ -118,6 +122,7 @@ var Drivers = []Driver{
 		Title: "Longhorn", Names: []string{"longhorn"}, Fence: NoFence, OnNodes: true, OwnFailover: "Longhorn's node-down-pod-deletion-policy", Run: "its engine",
 		Unpublish: "reports a detach while the engine on an unreachable node still takes writes",
 		Loses:     "the writes that a cut-off node has acknowledged from its own replica",
+		TurnOn:    "set node-down-pod-deletion-policy to delete-both-statefulset-and-deployment-pod (docs/setup/longhorn.md)",
 	},
 	{
 		Title: "LINSTOR", Names: []string{"linstor"}, Fence: NoFence, OnNodes: true, OwnFailover: "the HA controller of Piraeus",
@@ -154,6 +159,14 @@ func DriverNamed(name string) Driver {
 
 // DetachLeavesAccess reports whether the driver is known to acknowledge a detach that has not stopped the node.
 func (d Driver) DetachLeavesAccess() bool { return d.Fence == Network || d.Fence == NoFence }
+
+// OwnFailoverAdvice advises turning on the storage's own failover. It is empty unless that is off by default.
+func (d Driver) OwnFailoverAdvice() string {
+	if d.TurnOn == "" {
+		return ""
+	}
+	return d.Title + "'s own failover is off by default: if you have not yet, " + d.TurnOn
+}
 
 // MayAttachAgain reports whether an attacher with a stale cache could give a volume back to the node that has lost it.
 func (d Driver) MayAttachAgain(exclusive bool) bool {

@@ -40,10 +40,14 @@ func (d Driver) afterPulledCord() string {
 		return "**Pods wait:** " + d.Platform.DeadHost
 	case d.Platform != nil:
 		return "**Pods may wait:** " + d.Platform.DeadHost
+	case d.TurnOn != "":
+		return "Left to " + d.OwnFailover + ", which is off by default, so **[turn it on](" + strings.ToLower(d.Title) + ".md)**."
 	case d.OwnFailover != "":
 		return "Left to " + d.OwnFailover + ", so **keep that on**."
 	case d.fenceName() == "":
 		return "**Pods stay**, unless you run [Self Node Remediation](self-node-remediation.md)."
+	case d.Fence == Detach:
+		return "Pods move by `detach`, once you have [prepared the attacher](detach.md#prepare-the-attacher)."
 	}
 	return "Pods move by " + d.fenceName() + "."
 }

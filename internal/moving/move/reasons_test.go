@@ -199,3 +199,12 @@ func TestPageOfReasonsIsMadeFromTheTable(t *testing.T) {
 		t.Errorf("docs/reference/reasons.md is out of date (%v): run go test ./internal/moving/move -rewrite", err)
 	}
 }
+
+func TestRemediesForStorageWithoutAFence(t *testing.T) {
+	for _, reason := range []Reason{NoFence, NoPowerFence, "NoOutlet"} {
+		remedy := WithoutStorageFence(reason.Forecast().Remedy)
+		if strings.Contains(remedy, "fence test") || strings.Contains(remedy, "storage fence") || !strings.Contains(remedy, "power") {
+			t.Errorf("%s: %s", reason, remedy)
+		}
+	}
+}

@@ -16,9 +16,26 @@ const (
 	moveNow       = "to move this pod off a node that responds, cordon its node and delete the pod"
 )
 
+// The parts of remedies that only help if the storage has a fence, as declareFence does.
+const (
+	setFence       = "test the storage's fence with `kubectl ha-sidecar fence test`, and set --fence (failover.fence in the chart); if the storage has none, also run ha-sidecar cluster with the power fence"
+	orDeclareFence = ", or declare a storage fence, which needs no power-off"
+	orUseFence     = ", or use a storage fence"
+)
+
+var withoutStorageFence = strings.NewReplacer(
+	declareFence, "this storage has no fence of its own, so set up the power fence with --power-config (cluster.power in the chart)",
+	setFence, "this storage has no fence of its own, so also run ha-sidecar cluster with the power fence",
+	orDeclareFence, "",
+	orUseFence, "",
+)
+
+// WithoutStorageFence rewords a remedy for storage that is known to have no fence.
+func WithoutStorageFence(remedy string) string { return withoutStorageFence.Replace(remedy) }
+
 // besideDriver rewords the ways out whose settings a sidecar does not have.
 var besideDriver = strings.NewReplacer(
-	declareFence, "test the storage's fence with `kubectl ha-sidecar fence test`, and set --fence (failover.fence in the chart); if the storage has none, also run ha-sidecar cluster with the power fence",
+	declareFence, setFence,
 	fenceVolume, "if the driver's detach revokes access, set --fence=detach (failover.fence in the chart)",
 )
 
@@ -107,9 +124,9 @@ var rows = slices.Concat(waits, []Row{
 		Reason: NoPowerFence, Effect: Refuses, Pages: AtOnce, EndsIfOff: true,
 		Meaning:    "the node does not respond, and its machine may not be switched off",
 		Remedy:     "repair the node, or what keeps its machine from being switched off",
-		Prevention: "repair the failed nodes or the power device, or declare a storage fence, which needs no power-off",
+		Prevention: "repair the failed nodes or the power device" + orDeclareFence,
 	},
-	{Reason: "NoOutlet", Effect: Refuses, Pages: AtOnce, Meaning: "the machine's power devices would fail together with it, so nothing could verify that it is off", Remedy: "add its switched outlets to the power file, or use a storage fence; otherwise such a failure would wait until a person confirms that the machine is off"},
+	{Reason: "NoOutlet", Effect: Refuses, Pages: AtOnce, Meaning: "the machine's power devices would fail together with it, so nothing could verify that it is off", Remedy: "add its switched outlets to the power file" + orUseFence + "; otherwise such a failure would wait until a person confirms that the machine is off"},
 	{Reason: "PowerUnchecked", Effect: Permits, Pages: Never, Meaning: "no power device of the node has answered yet, so the pod does not count as protected", Remedy: "ask again when the leader has checked the devices"},
 	{Reason: FenceUnproven, Effect: Permits, Pages: Never, Meaning: "the fence of a volume's StorageClass has not passed a test, so the pod does not count as protected", Remedy: "run kubectl ha-sidecar fence test for the class"},
 	{Reason: PowerUnproven, Effect: Permits, Pages: Never, Meaning: "the machine would be switched off by a device that has not passed a power test, so the pod does not count as protected", Remedy: "a built-in agent usually proves its entry once the device answers; otherwise, when one node of the entry is next drained, run `" + PowerTest + "`"},

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
@@ -67,7 +68,7 @@ func (c *check) checkAttachers() {
 			ready := c.readyAmong(filter(candidates, func(pod *v1.Pod) bool { return workloadOf(pod) == workload }))
 			name := fmt.Sprintf("the attacher of driver %s (%s)", driver, workload)
 			if node := ready.onlyNode(); node != "" {
-				c.reportLoneAttacher(name+" has all its ready pods on node "+node, ready, concerns)
+				c.reportLoneAttacher(driver, name+" has all its ready pods on node "+node, ready, concerns)
 			} else if len(ready) == 0 && len(workloads) == 1 {
 				c.report(risk{concerns: concerns, blocks: true, reason: move.AttacherDown, message: name + " has no ready pod"})
 			}
@@ -75,12 +76,16 @@ func (c *check) checkAttachers() {
 	}
 }
 
-func (c *check) reportLoneAttacher(finding string, ready replicas, concerns func(*v1.Pod) bool) {
+func (c *check) reportLoneAttacher(driver, finding string, ready replicas, concerns func(*v1.Pod) bool) {
 	why := c.whyLost(ready)
 	r := risk{node: ready.onlyNode(), concerns: concerns, blocks: why != "", reason: move.AttacherOnOneNode, message: finding + "; " + consequence(why)}
 	if r.blocks && slices.ContainsFunc(ready, isFreedByPowerFence) {
 		r.blocks, r.needsPowerFence = false, true
 		r.message = finding + "; if that node died, moves would wait until its machine is switched off or confirmed off"
+	}
+
+	if catalog.DriverNamed(driver).OneController {
+		r.remedy = "this driver supports only one replica, so let ha-sidecar replace its pod, or run it on a node without stateful pods; see docs/setup/detach.md#prepare-the-attacher"
 	}
 	c.report(r)
 }

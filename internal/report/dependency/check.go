@@ -14,6 +14,7 @@
 package dependency
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -99,6 +100,8 @@ type risk struct {
 	blocks  bool
 	reason  move.Reason
 	message string
+	// remedy replaces the usual remedy of the reason, unless it is empty.
+	remedy string
 	// needsPowerFence is true if it comes back only once the machine is off, and so blocks all other ways.
 	needsPowerFence bool
 	// needsHost is true if it is lost only with the power of a VM's host, on any node.
@@ -134,7 +137,7 @@ func (c *Checker) Check(ctx context.Context) Result {
 // report adds a risk, and the problem of the same name.
 func (c *check) report(r risk) {
 	c.result.risks = append(c.result.risks, r)
-	c.result.Problems = append(c.result.Problems, status.Problem{Code: string(r.reason), Warning: !r.blocks, Message: r.message, Remedy: r.reason.Forecast().Remedy})
+	c.result.Problems = append(c.result.Problems, status.Problem{Code: string(r.reason), Warning: !r.blocks, Message: r.message, Remedy: cmp.Or(r.remedy, r.reason.Forecast().Remedy)})
 }
 
 func (c *check) warn(p status.Problem) {
@@ -150,7 +153,7 @@ func (r Result) Caveats(p *status.Pod, scenario move.Scenario, way status.Way) (
 			continue
 		}
 		if pod, err := r.pods.Pods(p.Namespace).Get(p.Name); err == nil && found.concerns(pod) {
-			caveats = append(caveats, move.Caveat{Result: found.resultFor(way), Finding: move.Finding{Reason: found.reason, Detail: found.message}})
+			caveats = append(caveats, move.Caveat{Result: found.resultFor(way), Finding: move.Finding{Reason: found.reason, Detail: found.message, Remedy: found.remedy}})
 		}
 	}
 	return caveats

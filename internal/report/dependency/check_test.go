@@ -180,7 +180,7 @@ func TestDeniedReadIsReported(t *testing.T) {
 func TestPowerFenceFreesTheAttacherOfAStatefulSet(t *testing.T) {
 	for want, tolerations := range map[status.Result][]v1.Toleration{status.Delayed: nil, status.Blocked: {{Operator: v1.TolerationOpExists}}} {
 		c := &check{}
-		c.reportLoneAttacher("", replicas{aPod("StatefulSet", "attacher", "n1", func(p *v1.Pod) { p.Spec.Tolerations = tolerations })}, everyPod)
+		c.reportLoneAttacher("d.example.com", "", replicas{aPod("StatefulSet", "attacher", "n1", func(p *v1.Pod) { p.Spec.Tolerations = tolerations })}, everyPod)
 		if got := c.result.risks[0].resultFor(status.PowerFence); got != want {
 			t.Errorf("the result is %s, want %s", got, want)
 		}

@@ -2,6 +2,7 @@ package dependency
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -50,6 +51,22 @@ func TestNoDetachIsForecastFromADeadHypervisor(t *testing.T) {
 		pods := []status.Pod{{Namespace: "kube-system", Name: "db-n1", DeadNode: fenced, PowerLoss: fenced}}
 		if move.Qualify(pods, New(withDatabase(t, driver)).Check(t.Context()).Caveats); pods[0].PowerLoss.Result != want || pods[0].DeadNode != fenced {
 			t.Errorf("%s: %+v", driver, pods[0])
+		}
+	}
+}
+
+func TestNoSecondReplicaIsAdvisedForTrident(t *testing.T) {
+	for driver, want := range map[string]string{"csi.trident.netapp.io": "only one replica", "cinder.csi.openstack.org": "two replicas"} {
+		checker := New(withDatabase(t, driver))
+		c := &check{Checker: checker, result: Result{pods: checker.pods}}
+		c.reportLoneAttacher(driver, "", replicas{aPod("ReplicaSet", "controller", "n1")}, everyPod)
+
+		pods := []status.Pod{{Namespace: "kube-system", Name: "db-n1", Node: "n1", DeadNode: status.Outcome{Result: status.Moves, Way: status.Fence}}}
+		move.Qualify(pods, c.result.Caveats)
+		for _, remedy := range []string{c.result.Problems[0].Remedy, pods[0].DeadNode.Remedy} {
+			if !strings.Contains(remedy, want) {
+				t.Errorf("%s: %q", driver, remedy)
+			}
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
@@ -39,7 +40,47 @@ func (s *Surveyor) forecast(ctx context.Context, nodes []string) ([]status.Pod, 
 		}
 	}
 	move.Qualify(pods, checks...)
+
+	for i := range pods {
+		s.fitRemediesToStorage(&pods[i])
+	}
 	return pods, nil
+}
+
+// fitRemediesToStorage removes the advice to use a storage fence, if a volume of the pod is known to have none.
+func (s *Surveyor) fitRemediesToStorage(p *status.Pod) {
+	if p.DeadNode.Result != status.Blocked && p.PowerLoss.Result != status.Blocked {
+		return
+	}
+	known, found := s.findDriverWithoutFence(p)
+	if !found {
+		return
+	}
+
+	for _, o := range move.OutcomesOf(p) {
+		if remedy := move.WithoutStorageFence(o.Remedy); remedy != o.Remedy {
+			o.Remedy = move.Join("; ", remedy, known.OwnFailoverAdvice())
+		}
+	}
+}
+
+// findDriverWithoutFence returns the first driver of the pod's volumes that is known to have no storage fence.
+func (s *Surveyor) findDriverWithoutFence(p *status.Pod) (catalog.Driver, bool) {
+	pod := get[v1.Pod](s.pods, p.Namespace+"/"+p.Name)
+	if pod == nil {
+		return catalog.Driver{}, false
+	}
+
+	for _, pv := range s.volumesOf(pod) {
+		source := kube.CSISource(pv)
+		if source == nil || !s.cfg.Drivers.Has(source.Driver) {
+			continue
+		}
+		if known := catalog.DriverNamed(source.Driver); known.Fence == catalog.NoFence {
+			return known, true
+		}
+	}
+	return catalog.Driver{}, false
 }
 
 // checkMonitor blocks the pods of a node if nothing would report a lost path there.

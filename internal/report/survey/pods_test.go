@@ -2,13 +2,17 @@ package survey
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 func TestLostPathNeedsAReport(t *testing.T) {
@@ -36,6 +40,24 @@ func TestObserveProtectsNothingAndShowsWhatEnforceWould(t *testing.T) {
 			t.Errorf("%+v", p)
 		}
 	})
+}
+
+func TestNoFenceTestIsAdvisedForLonghorn(t *testing.T) {
+	for name, isLonghorn := range map[string]bool{"driver.longhorn.io": true, "other.example.com": false} {
+		run(t, name, func(t *testing.T, f *fixture) {
+			f.policy = failover.DefaultPolicy(name)
+			f.policy.Fence = failover.FenceNone
+			f.cfg.Drivers = volume.OneDriver(name)
+			f.api.Add(&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: name}})
+			f.addPod("a-0", "n0", func(_ *v1.Pod, pv *v1.PersistentVolume) { pv.Spec.CSI.Driver = name })
+			f.start()
+
+			o := f.report(Query{}).Pods[0].DeadNode
+			if strings.Contains(o.Remedy, "fence test") == isLonghorn || strings.Contains(o.Remedy, "node-down-pod-deletion-policy") != isLonghorn {
+				t.Errorf("%+v", o)
+			}
+		})
+	}
 }
 
 func TestSharedDiskIsReportedBeforeAnyFailure(t *testing.T) {

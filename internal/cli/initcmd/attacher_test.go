@@ -1,0 +1,56 @@
+package initcmd
+
+import (
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+)
+
+// withAttacher builds a cluster in which the active attacher of a driver has some arguments.
+func withAttacher(driver string, args ...string) func(*world) {
+	return func(w *world) {
+		w.nodes(3, "n#", "")
+		w.driver(driver, true, "fast")
+		pod := w.pod("csi", "controller-5d8f-a", "n1", "ReplicaSet", "pod-template-hash=5d8f")
+		pod.Spec.Containers = []v1.Container{{Name: "plugin"}, {Name: "attacher", Args: args}}
+		w.lease("csi", attachers.LeaseName(driver), pod.Name, 15)
+	}
+}
+
+func TestAttacherIsPreparedForTheDeathOfItsNode(t *testing.T) {
+	const (
+		cinder = "cinder.csi.openstack.org"
+		dell   = "csi-powerstore.dellemc.com"
+		setEnv = "kubectl set env deployment/controller -n csi -c attacher " + pingVariables
+		patch  = `"path":"/spec/template/spec/containers/1/args/-","value":"--reconcile-sync=87600h"`
+	)
+	shared := func(w *world) {
+		withAttacher(dell)(w)
+		_, pv := w.database("files-0", "n1", dell)
+		pv.Spec.AccessModes[0] = v1.ReadWriteMany
+	}
+	ruledOut := func(w *world) {
+		w.driver(cinder, true)
+		w.class("fast", cinder).Annotations[classfence.Annotation] = "none"
+	}
+
+	for name, c := range map[string]struct {
+		build      func(*world)
+		has, lacks string
+	}{
+		"Cinder":                    {withAttacher(cinder), patch, "one replica"},
+		"the flag is set already":   {withAttacher(cinder, reconcileFlag), setEnv, reconcileFlag},
+		"no second attach":          {withAttacher(dell), setEnv, reconcileFlag},
+		"a shared volume":           {shared, patch, "one replica"},
+		"Trident":                   {withAttacher("csi.trident.netapp.io"), "Keep its one replica", "two replicas"},
+		"the attacher is not found": {func(w *world) { w.driver("csi.example.com", true, "fast") }, "Add the argument", "kubectl patch"},
+		"no storage fence":          {withAttacher("driver.longhorn.io"), "", "Prepare the csi-attacher"},
+		"the fence is ruled out":    {ruledOut, "", "Prepare the csi-attacher"},
+		"the platform's driver":     {clusters["gke"], "", "Prepare the csi-attacher"},
+	} {
+		t.Run(name, func(t *testing.T) { wantOutput(t, c.build, c.has, c.lacks) })
+	}
+}
