@@ -143,3 +143,16 @@ func TestDeletedNodesFailToo(t *testing.T) {
 		}
 	}
 }
+
+func TestReconnectingKubeletDelaysTheMoveAndOpensNoBreaker(t *testing.T) {
+	w := dead("node n2 not-ready")
+	s := w.snapshot()
+	s.Evidence.Reconnecting = []string{"n2"}
+
+	d := Decide(s, w.now)
+
+	wantAnswer(t, d, "data", ActionWait, CodeStormSuspected)
+	if d.Brake.State != BreakerClosed {
+		t.Errorf("the breaker is %s", d.Brake.State)
+	}
+}

@@ -86,3 +86,16 @@ func buildCoverage(_ context.Context, d deps, _ *controllers) ([]task, error) {
 	})
 	return []task{{name: controllerCoverage, run: controller.Run}}, nil
 }
+
+// afterLeaseCheck makes a task of ha-sidecar cluster wait until the leader knows which of the other Leases count. A
+// former standby has no hold-off, and would otherwise take a tenant's Lease for that of an attacher.
+func (d deps) afterLeaseCheck(run func(context.Context) error) func(context.Context) error {
+	if d.others == nil {
+		return run
+	}
+
+	return func(ctx context.Context) error {
+		d.others.AwaitFirstCheck(ctx)
+		return run(ctx)
+	}
+}

@@ -52,7 +52,7 @@ func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&f.MaxFailingNodes, "max-failing-nodes", f.MaxFailingNodes, "circuit breaker: number or percentage of nodes that may fail at once")
 	fs.StringVar(&f.MaxSilentNodes, "max-silent-nodes", f.MaxSilentNodes, "the same for nodes that answer nothing, as in a lost rack; below half")
 	fs.DurationVar(&f.Policy.StormCooldown, "storm-cooldown", f.Policy.StormCooldown, "pause of the open circuit breaker before a trial move")
-	fs.DurationVar(&f.Policy.HoldOff, "hold-off", f.Policy.HoldOff, "pause after a start or change of leader; must cover the old --timeout")
+	fs.DurationVar(&f.Policy.HoldOff, "hold-off", f.Policy.HoldOff, "pause after a start or change of leader; must cover the old --timeout; unless it is given, a former standby fences a dead node at once")
 	fs.IntVar(&f.Policy.MovesPerMinute, "moves-per-minute", f.Policy.MovesPerMinute, "most pods moved per minute")
 	b := &f.Policy.Backoff
 	fs.IntVar(&b.Free, "workload-free-moves", b.Free, "consecutive moves of a workload without backoff")
@@ -150,13 +150,7 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 		return nil, err
 	}
 	c.decider = decider
-	tasks := []task{{name: controllerFailover, run: func(ctx context.Context) error {
-		// A former standby may fence at once, and must not take a tenant's Lease for that of an attacher.
-		if d.others != nil {
-			d.others.AwaitFirstCheck(ctx)
-		}
-		return decider.Run(ctx)
-	}}}
+	tasks := []task{{name: controllerFailover, run: d.afterLeaseCheck(decider.Run)}}
 	if d.driver == nil || c.attacher != nil {
 		more, err := buildMover(d, c, policy, failing)
 		if err != nil {

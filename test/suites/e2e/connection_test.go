@@ -3,10 +3,12 @@
 package e2e
 
 import (
+	"strings"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/test/kit/process"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
@@ -39,4 +41,33 @@ func TestLeaderSurvivesASilentConnection(t *testing.T) {
 	if !leader.Leads() {
 		t.Errorf("%s no longer leads: %v", leader.Name, leader.Err())
 	}
+}
+
+// client-go alone would keep the dead connection for longer than a request of status may take.
+func TestStatusWatchLeavesASilentConnection(t *testing.T) {
+	t.Parallel()
+	w := ownWorld(t, rig.Config{Nodes: 1})
+	ctx := testContext(t)
+
+	api, _ := w.apiLink(ctx, t)
+	kubeconfig, err := api.Kubeconfig(w.Cluster.Kubeconfig())
+	rig.Must(t, err)
+	plugin, err := rig.Program(rig.Plugin)
+	rig.Must(t, err)
+
+	watch, err := process.Start(process.Config{Path: plugin, Args: []string{"status", "--watch", "--kubeconfig=" + kubeconfig}})
+	rig.Must(t, err)
+	defer watch.Kill()
+	w.MustAwait(ctx, t, "status has searched for ha-sidecar", func() bool { return strings.Contains(watch.Tail(), "trying again") })
+
+	api.Silence()
+	w.awaitLeader(ctx, t, w.startReplica(ctx, t))
+
+	w.MustAwait(ctx, t, "status finds ha-sidecar", func() bool {
+		screen := watch.Tail()
+		if strings.Contains(screen, "--request-timeout") {
+			t.Fatalf("status has stayed on the dead connection:\n%s", screen)
+		}
+		return strings.Contains(screen, rig.Driver)
+	})
 }

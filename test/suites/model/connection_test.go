@@ -13,6 +13,7 @@ import (
 	authorizationv1 "k8s.io/api/authorization/v1"
 	v1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -71,6 +72,11 @@ func (r *replica) connect() *rest.Config {
 func (c connection) RoundTrip(req *http.Request) (resp *http.Response, err error) {
 	if err := c.awaitConnection(req.Context()); err != nil {
 		return nil, err
+	}
+	if c.w.rolesLag > 0 && strings.Contains(req.URL.Path, rbacv1.GroupName) {
+		if err := pause(req.Context(), c.w.rolesLag); err != nil {
+			return nil, err
+		}
 	}
 	if isOfFence(req.Context()) {
 		c.requests.Add(1)

@@ -132,7 +132,7 @@ func TestStandbyThatSawAMassFailureEndWaitsLikeANewProcess(t *testing.T) {
 }
 
 func TestFormerStandbyKeepsTheHoldOffForThePowerFence(t *testing.T) {
-	play(t, setup{nodes: 3, idle: true, defaultLimit: true, flags: []string{byLease}}, func(w *world) {
+	play(t, setup{nodes: 3, idle: true, defaultLimit: true, commonFlags: []string{byLease}}, func(w *world) {
 		leader, standby := w.startPair()
 		w.each(isolate, "n1")
 		w.do(leader.kill)
@@ -141,5 +141,29 @@ func TestFormerStandbyKeepsTheHoldOffForThePowerFence(t *testing.T) {
 		w.run(holdOff - 2*time.Second)
 		w.wantSwitched()
 		w.await("the machine is off", holdOff, func() bool { return !w.machine("n1").on })
+	})
+}
+
+func TestFormerStandbyTakesNoTenantForTheAttacher(t *testing.T) {
+	s := threeMachines(byLease)
+	s.rolesLag = 2 * time.Second
+	s.prepare = func(w *world) {
+		w.addTenant(namespace)
+		w.placeAttacher("n2", nil)
+	}
+
+	play(t, s, func(w *world) {
+		leader, standby := w.startPair()
+		w.imitateAttacher("n1")
+
+		// The node is overdue by the time that the standby leads.
+		w.each(w.unplug, "n1")
+		w.run(10 * time.Second)
+		w.do(leader.kill)
+
+		w.timeFenceByNewLeader(standby)
+		if refusals := w.eventsWith("db-1 FailoverRefused"); len(refusals) > 0 {
+			t.Errorf("the move was refused at first: %q", refusals)
+		}
 	})
 }

@@ -98,6 +98,8 @@ type setup struct {
 	fixedPlacement bool
 	// rejectsProbes is a NetworkPolicy that refuses each connection to a kubelet, as those of k3s do.
 	rejectsProbes bool
+	// rolesLag is how long each read of the RBAC roles takes.
+	rolesLag time.Duration
 	// idle starts no leader.
 	idle bool
 	// prepare runs before the first leader starts.
