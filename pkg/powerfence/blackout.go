@@ -2,6 +2,7 @@ package powerfence
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -41,6 +42,21 @@ func (c *Controller) readEndOfBlackout(ctx context.Context, failed nodeWithLease
 
 	// Clocks are often wrong after a blackout. One that is ahead must not lengthen the wait.
 	return slices.MinFunc(append(boots, now), time.Time.Compare), nil
+}
+
+// readAfterBlackout gives a machine that has power again like the others the time to boot.
+func (c *Controller) readAfterBlackout(ctx context.Context, s silence, m method, endedAt time.Time) error {
+	result := c.call.verifyOff(ctx, m, nil)
+	c.readings.note(s, result, c.cfg.Clock.Now())
+
+	switch {
+	case errors.Is(result, errReadsOn):
+		c.readings.noteStart(s, endedAt)
+	case result != nil:
+		// A BMC has to boot too. An "off" would be repeated until it answers, and then hit the machine in mid-boot.
+		return fmt.Errorf("reading the power after a blackout: %w", result)
+	}
+	return nil
 }
 
 // readPodsOn asks the API server's cache, because our own omits the times of the sandboxes.

@@ -47,7 +47,7 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	if m == nil {
 		return err
 	}
-	if wanted, err := c.readAgain(ctx, node, m); !wanted || err != nil {
+	if wanted, err := c.readAgain(ctx, node, m, p); !wanted || err != nil {
 		return err
 	}
 	if c.wasStoppedForRemoval(node, m) {

@@ -118,7 +118,7 @@ func (c *Controller) readBeforeReboots(ctx context.Context) {
 
 // readAgain reports whether a machine is still to be switched off. It reads the power first where that matters, since the
 // last reading may be a minute old.
-func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m method) (bool, error) {
+func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m method, p *progress) (bool, error) {
 	if isBeingFenced(node.Node) {
 		return true, nil
 	}
@@ -128,16 +128,20 @@ func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m method
 		return false, err
 	}
 
-	s, isReboot := silence{node.Name, node.renewTime}, slices.Contains(c.cfg.Reboots(), node.Name)
 	// Under a quota, the last reading may have missed a shutdown, after which the machine must stay off.
-	restsOnReading := isReboot || c.readings.get(s).isOff || m[0].hasQuota()
-	if restsOnReading || !blackoutEndedAt.IsZero() {
-		c.readings.note(s, c.call.verifyOff(ctx, m, nil), c.cfg.Clock.Now())
-	}
+	s := silence{node.Name, node.renewTime}
+	restsOnReading := slices.Contains(c.cfg.Reboots(), node.Name) || c.readings.get(s).isOff || m[0].hasQuota()
 
-	// A machine that has power again like the others is probably still booting.
-	if readsOn := !c.readings.get(s).onSince.IsZero(); readsOn {
-		c.readings.noteStart(s, blackoutEndedAt)
+	switch {
+	case !blackoutEndedAt.IsZero():
+		if err := c.readAfterBlackout(ctx, s, m, blackoutEndedAt); err != nil {
+			p.attempts++
+			return false, err
+		}
+	case restsOnReading:
+		c.readings.note(s, c.call.verifyOff(ctx, m, nil), c.cfg.Clock.Now())
+	default:
+		return true, nil
 	}
 
 	if !c.isWanted(node, false) || c.cfg.Clock.Now().Before(c.bootEndsAt(node.Node)) {

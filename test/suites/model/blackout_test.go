@@ -1,6 +1,7 @@
 package model
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -52,6 +53,27 @@ func TestLateMachineHasTimeToBootAfterABlackout(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func TestLateMachineHasTimeToBootWhileItsBMCBootsToo(t *testing.T) {
+	for _, late := range []time.Duration{100 * time.Second, 130 * time.Second} {
+		play(t, setup{nodes: 3}, func(w *world) {
+			w.blackOut()
+			answersAt := time.Now().Add(late)
+			w.each(func(m *machine) {
+				w.bootIn(m, 4*time.Minute)
+				w.devices["n1"] = func(ctx context.Context, a action) error {
+					if time.Now().Before(answersAt) {
+						return errNoAnswer
+					}
+					return w.wiredTo("n1")(ctx, a)
+				}
+			}, "n1")
+
+			w.await("all pods run", 4*time.Minute+renewInterval, w.allRun)
+			w.wantSwitched()
+		})
 	}
 }
 
