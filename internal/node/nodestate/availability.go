@@ -31,16 +31,6 @@ func (a *availability) record(began time.Time, answered bool) {
 	a.last = began
 }
 
-// restart counts no time before now.
-func (a *availability) restart(now time.Time) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-
-	if !a.since.IsZero() {
-		a.since = now
-	}
-}
-
 func (a *availability) availableFor(now time.Time) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -48,6 +38,14 @@ func (a *availability) availableFor(now time.Time) time.Duration {
 		return 0
 	}
 	return now.Sub(a.since)
+}
+
+// couldRenewFor returns how long the kubelets are known to have been able to renew their Leases. The probe only reads,
+// and what has ended the last leader may have been an outage of writes. So the time as a standby does not count.
+func (l *Leases) couldRenewFor(now time.Time) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return min(l.server.availableFor(now), now.Sub(l.standby.endedAt))
 }
 
 // ProbeAPIServer reads a Lease periodically until ctx ends. NotFound is a success, since it also comes from etcd.

@@ -82,8 +82,10 @@ type Leases struct {
 	// shutdowns has the time at which each node was seen to announce its shutdown.
 	shutdowns map[string]time.Time
 	// failed has the nodes that are confirmed to be down.
-	failed  map[string]failure
-	standby standby
+	failed map[string]failure
+	// reconnectedAt is when a kubelet that had lost a dead machine's API server last came back, or zero.
+	reconnectedAt time.Time
+	standby       standby
 }
 
 type failure struct {
@@ -161,6 +163,9 @@ func (l *Leases) sync(node string, now time.Time) (renewed bool) {
 		l.sorted = nil
 	}
 	renewed = known && !seen.renewTime.Equal(renewTimeOf(lease))
+	if renewed {
+		l.noteReconnect(node, seen, now)
+	}
 	if returns := renewed && seen.isLate(now); returns && !l.isFiltered(node) {
 		delete(l.ports, node) // the probes that it missed while it was away do not make it filtered
 	}

@@ -2,6 +2,7 @@ package nodestate
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -46,7 +47,10 @@ func (l *Leases) reconnectDeadline(name string, state State, now time.Time) time
 	}
 	seen.unknownAt = cmp.Or(seen.unknownAt, now)
 	l.seen[name] = seen
-	return seen.unknownAt.Add(l.cfg.ReconnectTimeout)
+
+	// Reconnecting kubelets open no circuit breaker, which would give the last of them time to follow the others.
+	afterOthers := l.reconnectedAt.Add(min(returnWithin, l.cfg.ReconnectTimeout))
+	return slices.MaxFunc([]time.Time{seen.unknownAt.Add(l.cfg.ReconnectTimeout), afterOthers}, time.Time.Compare)
 }
 
 // mayReconnect reports whether a node still has time to renew its Lease. That includes a node whose port answered

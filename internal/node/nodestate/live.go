@@ -62,7 +62,7 @@ func (l *Leases) Confirm(ctx context.Context, name string) (State, error) {
 	switch {
 	case !renewTime.IsZero() && !renewTime.Equal(last.renewTime):
 		return State{}, fmt.Errorf("%w: it renews its Lease", ErrNotYet)
-	case !gone && l.server.availableFor(l.cfg.Clock.Now()) < within:
+	case !gone && l.couldRenewFor(l.cfg.Clock.Now()) < within:
 		// After an API server outage all Leases are old, and healthy nodes may become Unknown.
 		return State{}, fmt.Errorf("%w: the API server has been available for less than %v", ErrNotYet, within)
 	case !l.CanFail(name, state):
@@ -101,7 +101,7 @@ func (l *Leases) ReadRenewed(ctx context.Context, node string) (bool, error) {
 // its Lease.
 func (l *Leases) ReadStillFailed(ctx context.Context, node string) (bool, error) {
 	gone := l.earlyEvidenceOf(node, l.cfg.Clock.Now()) == machineGone
-	if !gone && l.server.availableFor(l.cfg.Clock.Now()) < min(RenewedWithin, l.cfg.Grace) {
+	if !gone && l.couldRenewFor(l.cfg.Clock.Now()) < min(RenewedWithin, l.cfg.Grace) {
 		return false, nil
 	}
 	return l.ReadFailed(ctx, node)

@@ -23,11 +23,24 @@ func (s observation) reconnectionAfterRenewal(now time.Time) reconnection {
 	return s.reconnection
 }
 
+// noteReconnect records that a kubelet which has lost a dead machine's API server is back, given its node's observation
+// before the renewal.
+func (l *Leases) noteReconnect(node string, before observation, now time.Time) {
+	if _, listed := slices.BinarySearch(l.evidence.Reconnecting, node); listed && before.isLate(now) {
+		l.reconnectedAt = now
+	}
+}
+
 // findReconnecting returns the value of volume.NodeEvidence.Reconnecting, given the other evidence.
 func (l *Leases) findReconnecting(e volume.NodeEvidence, now time.Time) (names []string) {
 	if len(e.Unanswered) == 0 || l.cfg.ReconnectTimeout == 0 {
 		return nil
 	}
+
+	// The port of a node behind a firewall never answers, so that shows no dead machine.
+	deadNodes := slices.DeleteFunc(slices.Clone(e.Unanswered), func(name string) bool {
+		return l.isFiltered(name) && !l.seen[name].readsOff
+	})
 
 	for name := range l.seen {
 		lostAt, reconnects := l.reconnectingSince(name, e.Alive[name], now)
@@ -37,7 +50,7 @@ func (l *Leases) findReconnecting(e volume.NodeEvidence, now time.Time) (names [
 		}
 
 		// Kubelets that lose the API server for no visible reason are a mass failure, whose last node gets time to return.
-		if reconnects && slices.ContainsFunc(e.Unanswered, stoppedWithIt) {
+		if reconnects && slices.ContainsFunc(deadNodes, stoppedWithIt) {
 			names = append(names, name)
 		}
 	}

@@ -8,22 +8,25 @@ import "time"
 const (
 	// standbyWarmUp is how long a standby must have observed. It covers an election, and a renewal of each Lease before it.
 	standbyWarmUp = 30 * time.Second
-	// standbyRecovery replaces it after what may have been a mass failure. It is the time that the limits give the
-	// last nodes to return from one, which a new leader does not remember.
-	standbyRecovery = time.Minute
+	// returnWithin is how long after the others a healthy node may take to come back from a mass failure.
+	returnWithin = time.Minute
 )
 
 // standby is what decides whether a new leader may rely on its earlier observations.
 type standby struct {
 	// checkedAt is the time of the last call of StandBy, or zero.
 	checkedAt time.Time
-	// overdue is how many nodes were overdue then.
-	overdue int
+	// down is how many nodes were overdue or not Ready then.
+	down int
 	// reliableFrom is the earliest start of a leadership that keeps the observations.
 	reliableFrom time.Time
-	// leads is true once Lead has been called, and keptObservations if it has relied on them.
-	leads, keptObservations bool
+	// endedAt is when the process began to lead, or zero.
+	endedAt time.Time
+	// keptObservations is true if the leader relies on what it has seen as a standby.
+	keptObservations bool
 }
+
+func (s standby) hasEnded() bool { return !s.endedAt.IsZero() }
 
 // hasGap reports whether the process has not run for a while, as in a paused VM.
 func (s standby) hasGap(now time.Time) bool { return now.Sub(s.checkedAt) > 2*ProbeInterval }
@@ -33,23 +36,24 @@ func (l *Leases) StandBy(now time.Time) (standsBy bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if l.standby.leads {
+	if l.standby.hasEnded() {
 		return false
 	}
 
-	// Most nodes also look overdue while it is this process that is cut off.
-	overdue := l.countPastGrace(now)
-	areMostOverdue := 2*overdue > len(l.seen)
-	oneOfSeveralReturns := l.standby.overdue > 1 && overdue < l.standby.overdue
+	// Most nodes also look down while it is this process that is cut off. And only the leader knows that the last nodes
+	// of a mass failure still have time to return.
+	down := l.countDown(now)
+	areMostDown := 2*down > len(l.seen)
+	oneOfSeveralReturns := l.standby.down > 1 && down < l.standby.down
 
 	switch {
 	case l.standby.checkedAt.IsZero():
 		l.standby.reliableFrom = now.Add(standbyWarmUp)
-	case l.standby.hasGap(now), areMostOverdue || oneOfSeveralReturns:
-		l.standby.reliableFrom = now.Add(standbyRecovery)
+	case l.standby.hasGap(now), areMostDown || oneOfSeveralReturns:
+		l.standby.reliableFrom = now.Add(returnWithin)
 	}
 	l.standby.checkedAt = now
-	l.standby.overdue = overdue
+	l.standby.down = down
 
 	if !l.isAtRest(now) {
 		l.oldestRenewal = l.findOldestRenewal(now)
@@ -58,13 +62,14 @@ func (l *Leases) StandBy(now time.Time) (standsBy bool) {
 	return true
 }
 
-func (l *Leases) countPastGrace(now time.Time) (overdue int) {
-	for _, seen := range l.seen {
-		if l.isPastGrace(seen, now) {
-			overdue++
+// countDown counts the nodes that the limits may take for failing.
+func (l *Leases) countDown(now time.Time) (down int) {
+	for name, seen := range l.seen {
+		if l.isPastGrace(seen, now) || !Reported(l.node(name)).Ready() {
+			down++
 		}
 	}
-	return overdue
+	return down
 }
 
 // SyncAsStandby is Sync until the process leads. From then on, the owner must see each result of Sync.
@@ -72,7 +77,7 @@ func (l *Leases) SyncAsStandby(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if !l.standby.leads {
+	if !l.standby.hasEnded() {
 		l.sync(node, l.cfg.Clock.Now())
 	}
 }
@@ -82,7 +87,7 @@ func (l *Leases) Lead(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	l.standby.leads = true
+	l.standby.endedAt = now
 	l.standby.keptObservations = !l.standby.hasGap(now) && !now.Before(l.standby.reliableFrom)
 	if l.standby.keptObservations {
 		return
@@ -93,5 +98,4 @@ func (l *Leases) Lead(now time.Time) {
 	clear(l.ports)
 	l.sorted = nil
 	l.oldestRenewal = time.Time{}
-	l.server.restart(now)
 }

@@ -189,3 +189,14 @@ func TestRandomPlacements(t *testing.T) {
 		})
 	}
 }
+
+// One of two nodes is no majority, so its port proves nothing and Kubernetes has to notice the failure.
+func TestPodsLeaveOneOfTwoNodesOnceItIsUnknown(t *testing.T) {
+	s := threeMachines(byLease)
+	s.nodes = 2
+
+	took := timePowerCut(t, s, 0, placements["the leader"])
+	if took < monitorGrace-renewInterval || took > monitorGrace+renewInterval {
+		t.Errorf("the pods have moved after %v", took)
+	}
+}

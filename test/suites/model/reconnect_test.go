@@ -2,6 +2,7 @@ package model
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -52,14 +53,55 @@ func TestKubeletThatNeverReconnectsOpensTheBreaker(t *testing.T) {
 }
 
 func TestLastKubeletHasAMinuteToReconnectIfNoMachineHasDied(t *testing.T) {
-	play(t, setup{nodes: 3, defaultLimit: true, detachFence: true, noPower: true}, func(w *world) {
-		w.spreadRenewals()
-		w.each(loseAPIServer, "n0", "n1", "n2")
-		w.run(90 * time.Second)
-		w.each(func(m *machine) { endCut(w, m) }, "n0", "n2")
-		w.run(55 * time.Second)
-		w.wantNoStorageFence()
-	})
+	for name, c := range map[string]struct {
+		setup    setup
+		filtered bool
+		away     time.Duration
+	}{
+		"it answers":                        {setup{detachFence: true, noPower: true}, false, 90 * time.Second},
+		"behind a firewall":                 {setup{detachFence: true, noPower: true}, true, 70 * time.Second},
+		"behind a firewall, with its power": {setup{}, true, 70 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.setup.nodes = 3
+			c.setup.defaultLimit = true
+			c.setup.prepare = func(w *world) { w.machine("n1").filtered = c.filtered }
+
+			play(t, c.setup, func(w *world) {
+				w.spreadRenewals()
+				w.each(loseAPIServer, "n0", "n1", "n2")
+				w.run(c.away)
+
+				w.each(func(m *machine) { endCut(w, m) }, "n0", "n2")
+				w.run(55 * time.Second)
+				w.wantNoStorageFence()
+				w.wantSwitched()
+			})
+		})
+	}
+}
+
+func TestLastKubeletHasAMinuteToFollowTheOthers(t *testing.T) {
+	for name, s := range map[string]setup{"detach": {detachFence: true, noPower: true}, "power": {}} {
+		t.Run(name, func(t *testing.T) {
+			s.nodes = 12
+			s.defaultLimit = true
+			others := []string{"n2", "n3", "n4", "n5", "n6", "n7", "n8"}
+
+			play(t, s, func(w *world) {
+				isFenced := func() bool { return w.isHeld("n1") || slices.Contains(w.calls, "off n1") }
+				w.spreadRenewals()
+				w.each(isolate, "n9")
+				w.each(loseAPIServer, append(others, "n1")...)
+				w.run(95 * time.Second)
+
+				w.each(func(m *machine) { endCut(w, m) }, others...)
+				w.run(55 * time.Second)
+				w.await("n1 is left alone", 0, func() bool { return !isFenced() })
+				w.await("n1 is fenced", time.Minute, isFenced)
+			})
+		})
+	}
 }
 
 func TestPortThatRefusesWhileItsKubeletRenewsIsFiltered(t *testing.T) {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 )
 
 // In these tests, ha-sidecar cluster has two replicas on three machines, and a real election.
@@ -116,18 +118,73 @@ func TestHoldOffThatAUserHasSetAppliesToAStandby(t *testing.T) {
 }
 
 func TestStandbyThatSawAMassFailureEndWaitsLikeANewProcess(t *testing.T) {
-	s := threeMachines(byLease)
-	s.nodes = 6
-	play(t, s, func(w *world) {
-		leader, standby := w.startPair()
-		w.each(isolate, "n1", "n2")
-		w.run(35 * time.Second)
-		w.each(func(m *machine) { endCut(w, m) }, "n2")
-		w.do(leader.kill)
+	for name, c := range map[string]struct {
+		nodes        []string
+		fail, repair func(*world, *machine)
+	}{
+		"another node was cut off": {[]string{"n2"}, func(_ *world, m *machine) { isolate(m) }, endCut},
+		"other nodes were not Ready": {
+			[]string{"n2", "n3"},
+			func(_ *world, m *machine) { m.notReady = true },
+			func(_ *world, m *machine) { m.notReady = false },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := threeMachines(byLease)
+			s.nodes = 6
 
-		if took := w.timeFenceByNewLeader(standby); took < holdOff {
-			t.Errorf("the new leader acts after %v", took)
+			play(t, s, func(w *world) {
+				leader, standby := w.startPair()
+				w.each(func(m *machine) { c.fail(w, m) }, c.nodes...)
+				w.each(isolate, "n1")
+				w.run(35 * time.Second)
+
+				w.each(func(m *machine) { c.repair(w, m) }, c.nodes...)
+				w.do(leader.kill)
+				if took := w.timeFenceByNewLeader(standby); took < holdOff {
+					t.Errorf("the new leader acts after %v", took)
+				}
+			})
+		})
+	}
+}
+
+// Behind a firewall, a sidecar goes by the Lease alone. Reads work throughout, so its probe shows no outage.
+func TestOutageOfWritesThatEndsTheLeaderFencesNoNode(t *testing.T) {
+	s := setup{nodes: 3, idle: true, defaultLimit: true, noPower: true, sidecar: true, storageFence: failover.FenceUnpublish}
+	s.prepare = func(w *world) {
+		for _, m := range w.machines {
+			m.filtered = true
 		}
+	}
+
+	play(t, s, func(w *world) {
+		w.do(func() { w.stopSidecar(time.Hour) })
+		for range 2 {
+			w.do(func() {
+				r, ctx := w.newReplica()
+				r.start(ctx, w.program(false, "--csi-address="+driverSocket, "--controllers=*,-provisioner", "--failover-mode=enforce", "--fence=detach", byLease))
+			})
+			w.run(time.Minute)
+		}
+
+		// n1 has the oldest renewal when the outage begins.
+		w.each(func(m *machine) { m.renewAt = time.Now() }, "n1")
+		w.each(func(m *machine) { m.renewAt = time.Now().Add(7 * time.Second) }, "n0", "n2")
+		w.run(19 * time.Second)
+
+		w.each(loseAPIServer, "n0", "n1", "n2")
+		w.do(func() { w.webhook = deniesAll("leases") })
+		w.run(15 * time.Second)
+
+		// A kubelet waits up to 7 s before it tries again.
+		w.do(func() { w.webhook = nil })
+		w.each(func(m *machine) { endCut(w, m) }, "n0", "n2")
+		w.run(7 * time.Second)
+		w.each(func(m *machine) { endCut(w, m) }, "n1")
+
+		w.run(time.Minute)
+		w.wantNoStorageFence()
 	})
 }
 
