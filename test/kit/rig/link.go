@@ -7,11 +7,12 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"time"
 
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// Link is a TCP or Unix socket proxy that can simulate a network partition.
+// Link is a TCP or Unix socket proxy that can simulate a network partition or a long distance.
 type Link struct {
 	listener net.Listener
 
@@ -19,6 +20,10 @@ type Link struct {
 	// target is the upstream address. If it is empty, new connections are closed immediately.
 	target string
 	conns  []net.Conn
+	// accepted counts the connections that clients have opened.
+	accepted int
+	// roundTrip is the delay of new connections, there and back.
+	roundTrip time.Duration
 	// silent has the connections that Silence has cut.
 	silent map[net.Conn]bool
 	// passing is closed while traffic flows. done is closed by Close.
@@ -57,7 +62,9 @@ func (l *Link) accept() {
 			return
 		}
 		l.mu.Lock()
+		l.accepted++
 		target := l.target
+		roundTrip := l.roundTrip
 		l.mu.Unlock()
 		if target == "" {
 			_ = client.Close()
@@ -67,6 +74,12 @@ func (l *Link) accept() {
 		if err != nil {
 			_ = client.Close()
 			continue
+		}
+		if roundTrip > 0 {
+			// A client can send nothing until TCP's handshake has gone there and back.
+			established := time.Now().Add(roundTrip)
+			client = newDelayedConn(client, roundTrip/2, established, &l.wg)
+			server = newDelayedConn(server, roundTrip/2, established, &l.wg)
 		}
 		l.mu.Lock()
 		l.conns = append(l.conns, client, server)
@@ -118,6 +131,20 @@ func (l *Link) SetTarget(target string) {
 		_ = conn.Close()
 	}
 	l.conns = nil
+}
+
+// SetRoundTrip delays the traffic of later connections by half of roundTrip in each direction.
+func (l *Link) SetRoundTrip(roundTrip time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.roundTrip = roundTrip
+}
+
+// Accepted returns how many connections clients have opened so far.
+func (l *Link) Accepted() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.accepted
 }
 
 // Freeze silently stops traffic in both directions. Connections stay open and new ones are accepted.
