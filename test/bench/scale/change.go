@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/bench/large"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
 )
 
@@ -47,14 +48,14 @@ func (c *cluster) ageNodes(ctx context.Context, nodes int) error {
 	c.readySince.Store(&since)
 	patch := fmt.Appendf(nil, `{"status":{"conditions":[{"type":"Ready",%s}]}}`, since)
 	return world.Each(nodes, func(i int) error {
-		_, err := c.admin.CoreV1().Nodes().Patch(ctx, nodeName(i), types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
+		_, err := c.Admin.CoreV1().Nodes().Patch(ctx, large.NodeName(i), types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 		return err
 	})
 }
 
 // checkNodesAreOld fails if a node has undone ageNodes.
 func (c *cluster) checkNodesAreOld(ctx context.Context) error {
-	nodes, err := c.admin.CoreV1().Nodes().List(ctx, metav1.ListOptions{ResourceVersion: "0"})
+	nodes, err := c.Admin.CoreV1().Nodes().List(ctx, metav1.ListOptions{ResourceVersion: "0"})
 	if err != nil {
 		return err
 	}
@@ -74,10 +75,10 @@ var oneOptedOut = regexp.MustCompile(`(?m)^ha_sidecar_unprotected_pods\{failure=
 func (c *cluster) measureChange(ctx context.Context, p *running) (seconds float64, _ error) {
 	for _, scope := range []string{"disabled", "enabled"} {
 		patch, began := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, volume.ScopeKey, scope), time.Now()
-		if _, err := c.admin.CoreV1().Pods(metav1.NamespaceDefault).Patch(ctx, nodeName(0)+"-0", types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		if _, err := c.Admin.CoreV1().Pods(metav1.NamespaceDefault).Patch(ctx, large.NodeName(0)+"-0", types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 			return 0, err
 		}
-		if err := wait.PollUntilContextTimeout(ctx, time.Second, awaitTimeout, false, func(ctx context.Context) (bool, error) {
+		if err := wait.PollUntilContextTimeout(ctx, time.Second, world.AwaitTimeout, false, func(ctx context.Context) (bool, error) {
 			var metrics strings.Builder
 			err := world.Get(ctx, p.url+"/metrics", &metrics)
 			return oneOptedOut.MatchString(metrics.String()) == (scope == "disabled"), err

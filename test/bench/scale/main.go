@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/go-logr/logr"
-	"k8s.io/client-go/features"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/test/bench/large"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/report"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
 )
@@ -51,7 +51,7 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	klog.SetLogger(logr.Discard()) // thousands of nodes
-	features.ReplaceFeatureGates(plainLists{features.FeatureGates()})
+	large.UsePlainLists()
 	var err error
 	if flag.Arg(0) == floorCommand {
 		err = watchLeases(ctx, flag.Args()[1:])
@@ -69,16 +69,16 @@ func (o options) sizes() (sizes []int, _ error) {
 	if o.failures < 0 || o.failures >= fewNodes || o.rest < time.Second || o.renewals < 1 {
 		return nil, fmt.Errorf("give --failures from 0 to %d, a --rest of at least 1s, and --renewals above 0", fewNodes-1)
 	}
-	if o.snapshots < 0 || o.snapshots > podsPerNode {
-		return nil, fmt.Errorf("give --snapshots from 0 to %d", podsPerNode)
+	if o.snapshots < 0 || o.snapshots > large.PodsPerNode {
+		return nil, fmt.Errorf("give --snapshots from 0 to %d", large.PodsPerNode)
 	}
 	if o.failures > 0 {
 		sizes = []int{fewNodes}
 	}
 	for word := range strings.SplitSeq(o.nodes, ",") {
 		n, err := strconv.Atoi(strings.TrimSpace(word))
-		if err != nil || n <= fewNodes || n > maxNodes {
-			return nil, fmt.Errorf("--nodes holds %q: give numbers from %d to %d", word, fewNodes+1, maxNodes)
+		if err != nil || n <= fewNodes || n > large.MaxNodes {
+			return nil, fmt.Errorf("--nodes holds %q: give numbers from %d to %d", word, fewNodes+1, large.MaxNodes)
 		}
 		sizes = append(sizes, n)
 	}
@@ -100,12 +100,12 @@ func run(ctx context.Context, o options) error {
 	}
 	var results []*Result
 	for _, nodes := range sizes {
-		fmt.Printf("\n%d nodes, %d volumes and pods, %d snapshots\n", nodes, nodes*podsPerNode, nodes*o.snapshots)
+		fmt.Printf("\n%d nodes, %d volumes and pods, %d snapshots\n", nodes, nodes*large.PodsPerNode, nodes*o.snapshots)
 		r := &Result{Nodes: nodes, Snapshots: nodes * o.snapshots}
-		err := o.within(ctx, nodes, drivers[:1], func(c *cluster) error { return r.measure(ctx, c, o) })
+		err := o.within(ctx, nodes, large.Drivers[:1], func(c *cluster) error { return r.measure(ctx, c, o) })
 		if err == nil && nodes > fewNodes && nodes <= o.clusterUpTo {
-			fmt.Printf("  the same with %d drivers\n", len(drivers))
-			err = o.within(ctx, nodes, drivers, func(c *cluster) error { return r.measureAllDrivers(ctx, c, o) })
+			fmt.Printf("  the same with %d drivers\n", len(large.Drivers))
+			err = o.within(ctx, nodes, large.Drivers, func(c *cluster) error { return r.measureAllDrivers(ctx, c, o) })
 		}
 		if err != nil {
 			return fmt.Errorf("measuring %d nodes: %w", nodes, err)
@@ -129,10 +129,10 @@ func (o options) within(ctx context.Context, nodes int, drivers []string, measur
 		logs += "-cluster"
 	}
 	return world.Within(filepath.Join(o.out, "scale-logs", logs), func(dir string) error {
-		c := &cluster{dir: dir, drivers: drivers, snapshots: o.snapshots}
 		began, renewEvery := time.Now(), time.Duration(max(10, nodes/o.renewals))*time.Second
-		if err := c.start(ctx, nodes, renewEvery); err != nil {
-			return errors.Join(err, c.stop())
+		c, err := startCluster(ctx, large.Config{Dir: dir, Nodes: nodes, RenewEvery: renewEvery, Drivers: drivers, Snapshots: o.snapshots})
+		if err != nil {
+			return err
 		}
 		fmt.Printf("  all nodes run after %.0f s, and renew their Leases every %v\n", time.Since(began).Seconds(), renewEvery)
 		return errors.Join(measure(c), c.stop())

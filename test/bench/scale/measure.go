@@ -19,6 +19,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/audit"
+	"github.com/ha-sidecar/ha-sidecar/test/bench/large"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/report"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/stats"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
@@ -157,12 +158,12 @@ func (c *cluster) awaitRest(ctx context.Context, p *running) error {
 			return err
 		}
 	}
-	return await(ctx, p.title+" has surveyed the pods", func() (bool, error) { return c.surveys(p) > 0, p.Err() })
+	return world.Await(ctx, p.title+" has surveyed the pods", func() (bool, error) { return c.surveys(p) > 0, p.Err() })
 }
 
 // awaitFeatures waits for what readiness leaves out. With a controller switched off, the rest would be too cheap.
 func awaitFeatures(ctx context.Context, p *running) error {
-	return await(ctx, p.title+" expands volumes and takes snapshots", func() (bool, error) {
+	return world.Await(ctx, p.title+" expands volumes and takes snapshots", func() (bool, error) {
 		var metrics strings.Builder
 		err := world.Get(ctx, p.url+"/metrics", &metrics)
 		return len(featureOn.FindAllString(metrics.String(), -1)) == 2, err
@@ -174,27 +175,27 @@ var featureOn = regexp.MustCompile(`(?m)^ha_sidecar_feature_available\{.*feature
 // measureAllDrivers measures ha-sidecar cluster, with a power device for each node that always reads on.
 func (r *Result) measureAllDrivers(ctx context.Context, c *cluster, o options) error {
 	// The sidecar that has populated the first node would keep its driver for some minutes.
-	if err := c.admin.CoordinationV1().Leases(metav1.NamespaceSystem).Delete(ctx, leader.SanitizeName("ha-sidecar-"+driverName), metav1.DeleteOptions{}); err != nil {
+	if err := c.Admin.CoordinationV1().Leases(metav1.NamespaceSystem).Delete(ctx, leader.SanitizeName("ha-sidecar-"+large.Driver), metav1.DeleteOptions{}); err != nil {
 		return err
 	}
 	devices := []byte("devices:\n")
 	for i := range r.Nodes {
-		devices = fmt.Appendf(devices, "- {node: %[1]s, agent: /bin/true, parameters: {plug: %[1]s}}\n", nodeName(i))
+		devices = fmt.Appendf(devices, "- {node: %[1]s, agent: /bin/true, parameters: {plug: %[1]s}}\n", large.NodeName(i))
 	}
-	if err := os.WriteFile(c.path("power.yaml"), devices, 0o600); err != nil {
+	if err := os.WriteFile(c.Path("power.yaml"), devices, 0o600); err != nil {
 		return err
 	}
 	withPower := allDrivers
-	withPower.flags = append(slices.Clone(withPower.flags), "--power-config="+c.path("power.yaml"))
+	withPower.flags = append(slices.Clone(withPower.flags), "--power-config="+c.Path("power.yaml"))
 	p, err := c.run(ctx, withPower)
 	if err != nil {
 		return err
 	}
 	// All devices are asked at the start, and then hourly. With a driver or a device left out, the rest would be too cheap.
-	if err := await(ctx, p.title+" has all drivers and power devices", func() (bool, error) {
-		logged, err := os.ReadFile(c.path("logs", p.name+".log"))
+	if err := world.Await(ctx, p.title+" has all drivers and power devices", func() (bool, error) {
+		logged, err := os.ReadFile(c.Path("logs", p.name+".log"))
 		covered := bytes.Count(logged, []byte("watches the volumes of this driver"))
-		return covered == len(c.drivers) && bytes.Contains(logged, []byte(`"refused":0`)), errors.Join(err, p.Err())
+		return covered == len(large.Drivers) && bytes.Contains(logged, []byte(`"refused":0`)), errors.Join(err, p.Err())
 	}); err != nil {
 		return err
 	}
@@ -284,7 +285,7 @@ func readResident(pid int) (float64, error) {
 
 // requests reads all requests of a program since then from the audit log, also those for Leases.
 func (c *cluster) requests(program string, since time.Time) (requests []audit.Request, _ error) {
-	log, err := os.ReadFile(c.path("audit.log"))
+	log, err := os.ReadFile(c.Path("audit.log"))
 	agent := []byte(`"userAgent":"` + program + "/")
 	for line := range bytes.Lines(log) {
 		var q audit.Request
@@ -299,7 +300,7 @@ func (c *cluster) requests(program string, since time.Time) (requests []audit.Re
 // profile saves a profile beside the logs.
 func (c *cluster) profile(ctx context.Context, p *running, query string) error {
 	name, _, _ := strings.Cut(query, "?")
-	file, err := os.Create(c.path("logs", p.name+"-"+name+".pprof"))
+	file, err := os.Create(c.Path("logs", p.name+"-"+name+".pprof"))
 	if err != nil {
 		return err
 	}
@@ -308,18 +309,18 @@ func (c *cluster) profile(ctx context.Context, p *running, query string) error {
 
 // failNode powers a node off, and reports it in place of kube-controller-manager.
 func (c *cluster) failNode(ctx context.Context, i int) (decidedAfter time.Duration, _ error) {
-	c.powerOff[i]()
+	c.PowerOff(i)
 	if err := world.Pause(ctx, givenUpAfter); err != nil {
 		return 0, err
 	}
-	nodes, reported := c.admin.CoreV1().Nodes(), time.Now()
+	nodes, reported := c.Admin.CoreV1().Nodes(), time.Now()
 	unknown := []byte(`{"status":{"conditions":[{"type":"Ready","status":"Unknown","reason":"NodeStatusUnknown"}]}}`)
-	if _, err := nodes.Patch(ctx, nodeName(i), types.StrategicMergePatchType, unknown, metav1.PatchOptions{}, "status"); err != nil {
-		return 0, fmt.Errorf("reporting %s as Unknown: %w", nodeName(i), err)
+	if _, err := nodes.Patch(ctx, large.NodeName(i), types.StrategicMergePatchType, unknown, metav1.PatchOptions{}, "status"); err != nil {
+		return 0, fmt.Errorf("reporting %s as Unknown: %w", large.NodeName(i), err)
 	}
-	err := await(ctx, nodeName(i)+" is held", func() (bool, error) {
-		node, err := nodes.Get(ctx, nodeName(i), metav1.GetOptions{})
-		if err != nil || !slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == volume.HoldKey(driverName) }) {
+	err := world.Await(ctx, large.NodeName(i)+" is held", func() (bool, error) {
+		node, err := nodes.Get(ctx, large.NodeName(i), metav1.GetOptions{})
+		if err != nil || !slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == volume.HoldKey(large.Driver) }) {
 			return false, err
 		}
 		requests, err := c.requests(ours.name, reported)

@@ -17,8 +17,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
-const stopTimeout = 30 * time.Second
-
 // program is what is measured.
 type program struct {
 	name, title string
@@ -69,8 +67,8 @@ func (c *cluster) locate(p program) (string, error) {
 	if p.path == "" {
 		return rig.Program(p.name)
 	}
-	_ = os.Remove(c.path(p.name)) // the program may have run before
-	return c.path(p.name), os.Symlink(p.path, c.path(p.name))
+	_ = os.Remove(c.Path(p.name)) // the program may have run before
+	return c.Path(p.name), os.Symlink(p.path, c.Path(p.name))
 }
 
 // running is a program whose caches are warm.
@@ -87,18 +85,18 @@ func (c *cluster) run(ctx context.Context, p program) (*running, error) {
 	if err := errors.Join(errPath, errEndpoint); err != nil {
 		return nil, err
 	}
-	log, err := os.Create(c.path("logs", p.name+".log"))
+	log, err := os.Create(c.Path("logs", p.name+".log"))
 	if err != nil {
 		return nil, err
 	}
 	c.cleanups = append(c.cleanups, log.Close)
-	args := []string{cmp.Or(p.command, "--csi-address="+c.path("driver.sock")), "--kubeconfig=" + c.Kubeconfig(), "--http-endpoint=" + endpoint}
+	args := []string{cmp.Or(p.command, "--csi-address="+c.Path("driver.sock")), "--kubeconfig=" + c.Kubeconfig(), "--http-endpoint=" + endpoint}
 	r, started := &running{program: p, url: "http://" + endpoint}, time.Now()
 	if r.Process, err = process.Start(process.Config{Path: path, Args: append(args, p.flags...), Log: log}); err != nil {
 		return nil, err
 	}
 	c.cleanups = append(c.cleanups, func() error { defer r.Kill(); return r.Err() })
-	err = await(ctx, "the caches of "+p.title+" are warm", func() (bool, error) {
+	err = world.Await(ctx, "the caches of "+p.title+" are warm", func() (bool, error) {
 		if p.isHASidecar() {
 			return world.Get(ctx, r.url+"/readyz", io.Discard) == nil, r.Err()
 		}

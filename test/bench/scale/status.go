@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/pprof/profile"
 
+	"github.com/ha-sidecar/ha-sidecar/test/bench/large"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/report"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/stats"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
@@ -55,7 +56,7 @@ type Answer struct {
 
 // surveys counts those that the program has finished.
 func (c *cluster) surveys(p *running) int {
-	logged, _ := os.ReadFile(c.path("logs", p.name+".log")) // run has created it
+	logged, _ := os.ReadFile(c.Path("logs", p.name+".log")) // run has created it
 	return bytes.Count(logged, []byte("Surveyed the pods"))
 }
 
@@ -112,7 +113,7 @@ func gauge(metrics, name string) (float64, error) {
 
 func (c *cluster) measureStatus(ctx context.Context, p *running) (answers []Answer, _ error) {
 	fmt.Printf("  %-22s %9s %10s %17s %8s %10s\n", "status", "median, s", "slowest, s", "leader's CPU, s", "surveys", "exit code")
-	for _, argument := range []string{"-A", "pod/" + nodeName(0) + "-0", "node/" + nodeName(0)} {
+	for _, argument := range []string{"-A", "pod/" + large.NodeName(0) + "-0", "node/" + large.NodeName(0)} {
 		a, err := c.ask(ctx, p, argument)
 		if err != nil {
 			return nil, fmt.Errorf("running status %s: %w", argument, err)
@@ -145,7 +146,7 @@ func (c *cluster) ask(ctx context.Context, p *running, argument string) (Answer,
 	after, err := usage.ReadSeconds(p.Pid())
 	a.Seconds, a.LeaderCPU, a.Surveys = stats.SpreadOf(seconds), (after-before)/statusRuns, c.surveys(p)-surveys
 	kind, _, _ := strings.Cut(strings.TrimPrefix(argument, "-"), "/")
-	return a, errors.Join(err, os.WriteFile(c.path("logs", "status-"+kind+".txt"), slices.Concat(screens...), 0o600))
+	return a, errors.Join(err, os.WriteFile(c.Path("logs", "status-"+kind+".txt"), slices.Concat(screens...), 0o600))
 }
 
 func (r *Result) statusBars(size string) []report.Bar {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
@@ -78,6 +79,18 @@ func Pause(ctx context.Context, d time.Duration) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+}
+
+// AwaitTimeout is how long Await waits.
+const AwaitTimeout = 10 * time.Minute
+
+// Await calls done every 100 ms until it returns true or an error.
+func Await(ctx context.Context, what string, done func() (bool, error)) error {
+	err := wait.PollUntilContextTimeout(ctx, 100*time.Millisecond, AwaitTimeout, true, func(context.Context) (bool, error) { return done() })
+	if err != nil {
+		return fmt.Errorf("waiting until %s: %w", what, err)
+	}
+	return nil
 }
 
 // DeleteLeases deletes the Leases of earlier runs, so that the next program need not

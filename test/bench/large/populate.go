@@ -1,4 +1,4 @@
-package main
+package large
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"regexp"
 	"strings"
 
@@ -27,14 +28,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
-// maxNodes is how many names of one length there are.
-const maxNodes = 100000
+// MaxNodes is how many names of one length there are.
+const MaxNodes = 100000
 
-// nodeName is also the name of the node's StatefulSet.
-func nodeName(i int) string { return fmt.Sprintf("n%05d", i) }
+// NodeName returns the name of the node with the index, which is also the name of the node's StatefulSet.
+func NodeName(i int) string { return fmt.Sprintf("n%05d", i) }
 
 // populateFirstNode has Kubernetes and ha-sidecar run a StatefulSet on the first node, and take its snapshots.
-func (c *cluster) populateFirstNode(ctx context.Context, snapshots world.Snapshots) error {
+func (c *Cluster) populateFirstNode(ctx context.Context, snapshots world.Snapshots) error {
 	for _, name := range controllers {
 		component, err := c.RunComponent(name, io.Discard)
 		if err != nil {
@@ -42,32 +43,49 @@ func (c *cluster) populateFirstNode(ctx context.Context, snapshots world.Snapsho
 		}
 		defer component.Kill()
 	}
-	create, sets := metav1.CreateOptions{}, c.admin.AppsV1().StatefulSets(metav1.NamespaceDefault)
-	errDriver := world.Each(len(c.drivers), func(i int) error {
-		_, err := c.admin.StorageV1().CSIDrivers().Create(ctx, &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: c.drivers[i]}}, create)
+	create, sets := metav1.CreateOptions{}, c.Admin.AppsV1().StatefulSets(metav1.NamespaceDefault)
+	errDriver := world.Each(len(c.cfg.Drivers), func(i int) error {
+		_, err := c.Admin.StorageV1().CSIDrivers().Create(ctx, &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: c.cfg.Drivers[i]}}, create)
 		return err
 	})
-	_, errClass := c.admin.StorageV1().StorageClasses().Create(ctx, &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "bench"}, Provisioner: driverName}, create)
-	_, errSet := sets.Create(ctx, statefulSet(nodeName(0)), create)
+	_, errClass := c.Admin.StorageV1().StorageClasses().Create(ctx, &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "bench"}, Provisioner: Driver}, create)
+	_, errSet := sets.Create(ctx, statefulSet(NodeName(0)), create)
 	if err := errors.Join(errDriver, errClass, errSet); err != nil {
 		return err
 	}
-	sidecar, err := c.run(ctx, ours)
+	log, err := os.Create(c.Path("logs", "first-node.log"))
 	if err != nil {
 		return err
 	}
-	if err := await(ctx, "the first pods run", func() (bool, error) {
-		set, err := sets.Get(ctx, nodeName(0), metav1.GetOptions{})
-		return err == nil && set.Status.ReadyReplicas == podsPerNode, err
+	defer func() { _ = log.Close() }()
+	sidecar, err := c.startSidecar(log)
+	if err != nil {
+		return err
+	}
+	defer sidecar.Kill()
+	if err := world.Await(ctx, "the first pods run", func() (bool, error) {
+		set, err := sets.Get(ctx, NodeName(0), metav1.GetOptions{})
+		return err == nil && set.Status.ReadyReplicas == PodsPerNode, errors.Join(err, sidecar.Err())
 	}); err != nil {
 		return err
 	}
 	return errors.Join(c.snapshotFirstNode(ctx, snapshots), sidecar.Stop(stopTimeout))
 }
 
+// startSidecar starts the ha-sidecar that serves the first node.
+func (c *Cluster) startSidecar(log io.Writer) (*process.Process, error) {
+	path, err := rig.Program("ha-sidecar")
+	if err != nil {
+		return nil, err
+	}
+
+	args := []string{"--csi-address=" + c.Path("driver.sock"), "--kubeconfig=" + c.Kubeconfig()}
+	return process.Start(process.Config{Path: path, Args: append(args, c.cfg.SidecarFlags...), Log: log})
+}
+
 // snapshotFirstNode runs snapshot-controller until the snapshots are ready.
-func (c *cluster) snapshotFirstNode(ctx context.Context, snapshots world.Snapshots) error {
-	ctx, cancel := context.WithTimeout(ctx, awaitTimeout)
+func (c *Cluster) snapshotFirstNode(ctx context.Context, snapshots world.Snapshots) error {
+	ctx, cancel := context.WithTimeout(ctx, world.AwaitTimeout)
 	defer cancel()
 	path, err := rig.Program("snapshot-controller")
 	if err != nil {
@@ -84,8 +102,8 @@ func (c *cluster) snapshotFirstNode(ctx context.Context, snapshots world.Snapsho
 	}
 	defer tracker.Stop()
 	var claims []string
-	for i := range c.snapshots {
-		claims = append(claims, fmt.Sprintf("data-%s-%d", nodeName(0), i))
+	for i := range c.cfg.Snapshots {
+		claims = append(claims, fmt.Sprintf("data-%s-%d", NodeName(0), i))
 	}
 	if err := world.Each(len(claims), func(i int) error { return snapshots.Request(ctx, claims[i]) }); err != nil {
 		return err
@@ -97,7 +115,7 @@ func (c *cluster) snapshotFirstNode(ctx context.Context, snapshots world.Snapsho
 func statefulSet(name string) *appsv1.StatefulSet {
 	labels := map[string]string{"app.kubernetes.io/name": "database", "app.kubernetes.io/instance": name}
 	return &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: appsv1.StatefulSetSpec{
-		Replicas: new(int32(podsPerNode)), PodManagementPolicy: appsv1.ParallelPodManagement, Selector: &metav1.LabelSelector{MatchLabels: labels},
+		Replicas: new(int32(PodsPerNode)), PodManagementPolicy: appsv1.ParallelPodManagement, Selector: &metav1.LabelSelector{MatchLabels: labels},
 		Template: v1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: v1.PodSpec{Containers: []v1.Container{{
 			Name: "database", Image: "database:1", VolumeMounts: []v1.VolumeMount{{Name: "data", MountPath: "/data"}},
 			Resources: v1.ResourceRequirements{Requests: v1.ResourceList{v1.ResourceCPU: resource.MustParse("500m"), v1.ResourceMemory: resource.MustParse("1Gi")}},
@@ -111,7 +129,7 @@ func statefulSet(name string) *appsv1.StatefulSet {
 
 // copyFirstNode copies the objects of the first node in etcd, as a backup is restored. Through
 // the API server 50,000 volumes take a million writes.
-func (c *cluster) copyFirstNode(ctx context.Context, nodes int) (err error) {
+func (c *Cluster) copyFirstNode(ctx context.Context, nodes int) (err error) {
 	conn, err := c.dialEtcd(ctx)
 	if err != nil {
 		return fmt.Errorf("connecting to etcd: %w", err)
@@ -132,7 +150,7 @@ func (c *cluster) copyFirstNode(ctx context.Context, nodes int) (err error) {
 	}
 	names := namesIn(objects)
 	return world.Each(nodes-1, func(i int) error {
-		rename := renamer(names, nodeName(i+1), c.driverOf(i+1))
+		rename := renamer(names, NodeName(i+1), c.driverOf(i+1))
 		// No transaction: the API server needs a revision for each object.
 		for key, value := range objects {
 			if _, err := kv.Put(ctx, &etcd.PutRequest{Key: []byte(rename.Replace(key)), Value: []byte(rename.Replace(value))}); err != nil {
@@ -162,14 +180,14 @@ func namesIn(objects map[string]string) map[string]bool {
 // renamer turns the objects of the first node into those of another. Each name keeps its length,
 // so that encoded objects stay valid.
 func renamer(names map[string]bool, node, driver string) *strings.Replacer {
-	pairs := []string{nodeName(0), node, driverName, driver}
+	pairs := []string{NodeName(0), node, Driver, driver}
 	for name := range names {
 		if strings.HasPrefix(name, tokenVolume) {
 			pairs = append(pairs, name, tokenVolume+rand.String(5))
 			continue
 		}
 		uid := string(uuid.NewUUID())
-		pairs = append(pairs, name, uid, attachmentName(name, driverName, nodeName(0)), attachmentName(uid, driver, node))
+		pairs = append(pairs, name, uid, attachmentName(name, Driver, NodeName(0)), attachmentName(uid, driver, node))
 	}
 	return strings.NewReplacer(pairs...)
 }
@@ -181,14 +199,14 @@ func attachmentName(claimUID, driver, node string) string {
 var etcdServer = regexp.MustCompile(`etcd-servers\W+https://([\d.:]+)`)
 
 // dialEtcd connects to the etcd of the bench's own cluster.
-func (c *cluster) dialEtcd(ctx context.Context) (*grpc.ClientConn, error) {
-	flags, err := c.admin.Discovery().RESTClient().Get().AbsPath("/flagz").SetHeader("Accept", "text/plain").DoRaw(ctx)
+func (c *Cluster) dialEtcd(ctx context.Context) (*grpc.ClientConn, error) {
+	flags, err := c.Admin.Discovery().RESTClient().Get().AbsPath("/flagz").SetHeader("Accept", "text/plain").DoRaw(ctx)
 	address := etcdServer.FindSubmatch(flags)
 	if address == nil {
 		return nil, errors.Join(errors.New("/flagz of the API server has no --etcd-servers"), err)
 	}
 	config, err := rest.TLSConfigFor(&rest.Config{TLSClientConfig: rest.TLSClientConfig{
-		CAFile: c.path("cluster/pki/etcd-ca.crt"), CertFile: c.path("cluster/pki/etcd-client.crt"), KeyFile: c.path("cluster/pki/etcd-client.key"),
+		CAFile: c.Path("cluster/pki/etcd-ca.crt"), CertFile: c.Path("cluster/pki/etcd-client.crt"), KeyFile: c.Path("cluster/pki/etcd-client.key"),
 	}})
 	if err != nil {
 		return nil, err
