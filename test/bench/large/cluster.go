@@ -148,7 +148,11 @@ func (c *Cluster) startControlPlane(ctx context.Context) (err error) {
 	}
 	if c.Cluster, err = testcluster.Start(ctx, testcluster.Config{
 		Dir: c.Path("cluster"), AuditLog: c.Path("audit.log"), Without: controllers,
-		Args: []string{"kube-apiserver=--audit-policy-file=" + c.Path("audit.json"), "etcd=--quota-backend-bytes=8000000000"},
+		Args: []string{
+			"kube-apiserver=--audit-policy-file=" + c.Path("audit.json"), "etcd=--quota-backend-bytes=8000000000",
+			// dialEtcd reads /flagz, which is off by default before Kubernetes 1.36.
+			"kube-apiserver=--feature-gates=ComponentFlagz=true",
+		},
 	}); err != nil {
 		return err
 	}

@@ -85,6 +85,10 @@ func (c *Cluster) startSidecar(log io.Writer) (*process.Process, error) {
 
 // snapshotFirstNode runs snapshot-controller until the snapshots are ready.
 func (c *Cluster) snapshotFirstNode(ctx context.Context, snapshots world.Snapshots) error {
+	if c.cfg.Snapshots == 0 {
+		return nil
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, world.AwaitTimeout)
 	defer cancel()
 	path, err := rig.Program("snapshot-controller")
