@@ -144,6 +144,9 @@ func (r *Rig) StartOther(ctx context.Context, program, readyPath string, args ..
 	return r.startReplica(ctx, r.chart, program, readyPath, nil, append(r.driverSocketArgs(), args...))
 }
 
+// DriverSocket returns the socket of Driver's controller service, for a replica that the caller starts itself.
+func (r *Rig) DriverSocket() string { return r.driverSocket() }
+
 // driverSocketArgs are the flags that depend on the rig.
 func (r *Rig) driverSocketArgs() []string { return []string{"--csi-address=" + r.driverSocket()} }
 
