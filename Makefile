@@ -21,7 +21,7 @@ COSIGN := 3.0.4
 MOTO := 5.1.22
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
-CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-placements bench-monitor demo-real test-real test-chaos bench-power bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
+CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-placements bench-ordinary bench-monitor demo-real test-real test-chaos bench-power bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
 ifneq ($(CHECKED_GOAL),)
 MISSING := $(shell GO=$(GO) MICROMAMBA='$(MICROMAMBA)' RACE='$(RACE)' ./hack/needs.sh $(CHECKED_GOAL) $(SCENARIO))
 ifneq ($(MISSING),)
@@ -56,7 +56,7 @@ TEST_PROGRAMS := ./test/demo ./test/demo/record ./test/kit/writer ./test/kit/mki
 $(addprefix $(BIN)/,$(notdir $(TEST_PROGRAMS))): $(BIN)/%: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -o $@ $(filter %/$*,$(TEST_PROGRAMS))
 
-$(addprefix $(BIN)/bench,attach cache failover provision resize scale): $(BIN)/bench%: $(GOSRC)
+$(addprefix $(BIN)/bench,attach cache failover ordinary provision resize scale): $(BIN)/bench%: $(GOSRC)
 	@cd test/bench && CGO_ENABLED=0 GO=$(GO) ../../hack/build.sh $@ -o ../../$@ ./$*
 
 # Each upstream program is a tool of the module that pins its release.
@@ -313,6 +313,12 @@ bench-nodes: $(RIG) $(BIN)/csi-attacher $(BIN)/benchfailover ## Measure failover
 .PHONY: bench-placements
 bench-placements: $(RIG) $(BIN)/benchfailover ## Measure failovers off one of three nodes that takes a replica or its connection with it, 45 min (root, /dev/fuse); ARGS="--placement-runs=1 --placement-parallel=2" is shorter
 	@$(BIN)/benchfailover --out bench-out/placements --failovers=0 --volumes=0 --placement-runs=3 $(ARGS)
+
+# The last release that has client-go's timers for a dead connection, and whose standby observes nothing.
+ORDINARY_RELEASE := $(filter $(BIN)/released/f4d77c78%,$(RELEASED))
+.PHONY: bench-ordinary
+bench-ordinary: kubernetes $(RIG_PROGRAMS) $(ORDINARY_RELEASE) $(BIN)/benchordinary ## Measure lost leases and CPU beside a release: with a distant or stalling API server, a CPU limit and 1,000 nodes, 12 min (root, /dev/fuse, cgroups); PHASES=stalls,large-delay-quota runs a part
+	@$(BIN)/benchordinary --out bench-out --release=$(ORDINARY_RELEASE) $(if $(PHASES),--phases=$(PHASES)) $(ARGS)
 
 .PHONY: bench-monitor
 bench-monitor: $(RIG) mkfs ## Measure the node monitor with 100 volumes under load, and the leader with 5,000 nodes' reports, 70 min; LOAD=10m is shorter (root, /dev/fuse)
