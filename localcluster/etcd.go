@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 )
 
-// serveEtcd runs a single-member etcd with etcd's own flags. It has no peer listener.
+// serveEtcd runs etcd with etcd's own flags. Without --initial-cluster it is the only member, and has no peer listener.
 func serveEtcd(args []string) error {
 	config, err := etcdConfig(args)
 	if err != nil {
@@ -46,10 +46,17 @@ func etcdConfig(args []string) (*embed.Config, error) {
 	config.ListenClientUrls = flags.UniqueURLsFromFlag(set, "listen-client-urls")
 	config.ListenClientHttpUrls = flags.UniqueURLsFromFlag(set, "listen-client-http-urls")
 	config.AdvertiseClientUrls = flags.UniqueURLsFromFlag(set, "advertise-client-urls")
-	config.ListenPeerUrls = nil
-	// Never dialed. An IP address avoids resolving "localhost", which is slow if DNS is broken.
-	config.AdvertisePeerUrls = []url.URL{{Scheme: "http", Host: "127.0.0.1:2380"}}
-	config.InitialCluster = config.InitialClusterFromName(config.Name)
+
+	if flags.IsSet(set, "initial-cluster") {
+		config.ListenPeerUrls = flags.UniqueURLsFromFlag(set, "listen-peer-urls")
+		config.AdvertisePeerUrls = flags.UniqueURLsFromFlag(set, "initial-advertise-peer-urls")
+	} else {
+		config.ListenPeerUrls = nil
+		// Never dialed. An IP address avoids resolving "localhost", which is slow if DNS is broken.
+		config.AdvertisePeerUrls = []url.URL{{Scheme: "http", Host: "127.0.0.1:2380"}}
+		config.InitialCluster = config.InitialClusterFromName(config.Name)
+	}
+
 	config.LogOutputs = []string{"stderr"}
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("checking the configuration: %w", err)
