@@ -1,7 +1,7 @@
 ##@ On real kubelets
 # The root filesystem of the nodes, and the source of the images' files.
 $(BIN)/debian: hack/real.mk
-	@rm -rf $@ && ./hack/debian.sh $@ containerd runc containernetworking-plugins util-linux mount coreutils findutils dash busybox-static e2fsprogs xfsprogs postgresql
+	@rm -rf $@ && ./hack/debian.sh $@ containerd runc containernetworking-plugins util-linux mount coreutils findutils dash busybox-static e2fsprogs xfsprogs postgresql nftables
 
 # The source of the fence agent and of the simulated IPMI controllers. Python cannot save compiled modules in a
 # read-only container, and an image keeps no times to check them by.

@@ -64,7 +64,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	case "node":
 		err = realNode(args[1:], stdout)
 	case node.InitCommand:
-		err = node.Init(os.Stdin, stdout)
+		err = node.Init(context.Background(), os.Stdin, stdout)
 	case "help", "-h", "--help":
 		fmt.Fprintf(stdout, usage, strings.Join(cluster.Components, ", "))
 	default:

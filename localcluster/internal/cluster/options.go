@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/ha-sidecar/ha-sidecar/localcluster/internal/network"
 )
 
 // The components, by the names of their commands.
@@ -47,8 +49,10 @@ type Options struct {
 	Fsync    bool
 	// RealNodes adds the network that "localcluster node boot" joins.
 	RealNodes bool
-	Port      int
-	EtcdPort  int
+	// ControlPlaneNodes is how many real nodes, from node-1 up, run the control plane. With 0 it runs on this machine.
+	ControlPlaneNodes int
+	Port              int
+	EtcdPort          int
 }
 
 // ParseUp reads the command line of "localcluster up"; help goes to out.
@@ -64,6 +68,7 @@ func ParseUp(args []string, out io.Writer) (Options, error) {
 	set.StringVar(&o.AuditLog, "audit-log", "", "file to write every request to, at level Metadata")
 	set.BoolVar(&o.Fsync, "fsync", false, "let etcd flush its writes to disk")
 	set.BoolVar(&o.RealNodes, "real-nodes", false, "make the network for localcluster node; needs root")
+	set.IntVar(&o.ControlPlaneNodes, "control-plane-nodes", 0, "run no component here, but all of them and kube-proxy on each of this many real nodes, from node-1 up")
 	set.IntVar(&o.Port, "port", 0, "port of kube-apiserver (default: a free one)")
 	set.IntVar(&o.EtcdPort, "etcd-port", 0, "port of etcd (default: a free one)")
 	if err := parse(set, args); err != nil {
@@ -90,6 +95,9 @@ func (o *Options) complete(extra []string) error {
 			return Usagef("--without=%s: name %s or %s, since nothing works without the others", component, ControllerManager, Scheduler)
 		}
 	}
+	if err := o.checkControlPlaneNodes(); err != nil {
+		return err
+	}
 	var err error
 	if o.Args, err = componentArgs(extra); err != nil {
 		return err
@@ -98,6 +106,20 @@ func (o *Options) complete(extra []string) error {
 		return err
 	}
 	return absolute(&o.Dir, &o.Kubeconfig, &o.AuditLog)
+}
+
+func (o *Options) checkControlPlaneNodes() error {
+	switch {
+	case o.ControlPlaneNodes == 0:
+		return nil
+	case o.ControlPlaneNodes < 0 || o.ControlPlaneNodes > network.MaxPort:
+		return Usagef("--control-plane-nodes=%d is no number of nodes: use 1 to %d", o.ControlPlaneNodes, network.MaxPort)
+	case !o.RealNodes:
+		return Usagef("--control-plane-nodes needs real nodes: add --real-nodes")
+	case len(o.Without) > 0 || o.AuditLog != "" || o.EtcdPort != 0:
+		return Usagef("--control-plane-nodes runs no component on this machine: leave out --without, --audit-log and --etcd-port")
+	}
+	return nil
 }
 
 // componentArgs sorts values of --arg by component.

@@ -51,6 +51,11 @@ func TestParseUpComplains(t *testing.T) {
 		},
 		"port out of range": {[]string{"--dir=x", "--port=70000"}, "is no port: use 1 to 65535"},
 		"port twice":        {[]string{"--dir=x", "--port=7000", "--etcd-port=7000"}, "use two ports"},
+		"negative nodes":    {[]string{"--dir=x", "--real-nodes", "--control-plane-nodes=-1"}, "use 1 to 200"},
+		"no real nodes":     {[]string{"--dir=x", "--control-plane-nodes=3"}, "add --real-nodes"},
+		"audit log on nodes": {
+			[]string{"--dir=x", "--real-nodes", "--control-plane-nodes=3", "--audit-log=/a"}, "leave out --without, --audit-log",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := ParseUp(test.args, io.Discard)

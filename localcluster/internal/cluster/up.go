@@ -38,6 +38,9 @@ func Up(ctx context.Context, o Options, out io.Writer) error {
 	if err := prepare(l, o, p); err != nil {
 		return err
 	}
+	if o.ControlPlaneNodes > 0 {
+		return upOnNodes(ctx, l, o, p, out)
+	}
 	if o.RealNodes {
 		if err := serveNetwork(ctx, l, p); err != nil {
 			return err
@@ -55,12 +58,9 @@ func Up(ctx context.Context, o Options, out io.Writer) error {
 	case err != nil:
 		return err
 	}
-	kubeconfig := l.path(adminKubeconfig)
-	if o.Kubeconfig != "" && o.Kubeconfig != kubeconfig {
-		if err := copyFile(kubeconfig, o.Kubeconfig); err != nil {
-			return err
-		}
-		kubeconfig = o.Kubeconfig
+	kubeconfig, err := publishKubeconfig(l, o)
+	if err != nil {
+		return err
 	}
 	fmt.Fprintf(out, "localcluster is ready: kubeconfig %s (server %s, after %.1fs)\n",
 		kubeconfig, p.url(APIServer), time.Since(began).Seconds())
@@ -70,6 +70,15 @@ func Up(ctx context.Context, o Options, out io.Writer) error {
 	case dead := <-s.died:
 		return dead.failure()
 	}
+}
+
+// publishKubeconfig puts the administrator's kubeconfig where the user wants it, and returns that path.
+func publishKubeconfig(l layout, o Options) (string, error) {
+	own := l.path(adminKubeconfig)
+	if o.Kubeconfig == "" || o.Kubeconfig == own {
+		return own, nil
+	}
+	return o.Kubeconfig, copyFile(own, o.Kubeconfig)
 }
 
 // prepare writes what the components read.

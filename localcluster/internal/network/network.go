@@ -1,5 +1,6 @@
 // Package network is the network of the real nodes: a bridge in a namespace of its own, with no route out.
 // The control plane stays on the machine's loopback interface, and two relays connect it to the bridge.
+// If the nodes run the control plane instead, one relay leads from that interface to their API servers.
 // The kernel removes all of it when the last process that uses it ends.
 package network
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -27,7 +28,7 @@ const imported = "/var/lib/images-imported"
 
 // Init is a node's PID 1. It reads its parameters from in and runs until in ends. It must be called on the
 // main thread: only that thread, and the programs that it starts, are in the node's cgroup namespace.
-func Init(in io.Reader, out io.Writer) error {
+func Init(ctx context.Context, in io.Reader, out io.Writer) error {
 	if os.Getpid() != 1 {
 		return errors.New(InitCommand + " is internal: run localcluster node boot")
 	}
@@ -53,6 +54,9 @@ func Init(in io.Reader, out io.Writer) error {
 	if err := s.importImages(len(p.Images)); err != nil {
 		return err
 	}
+	if err := s.startControlPlane(ctx, p.ControlPlane); err != nil {
+		return err
+	}
 	fmt.Fprintf(out, "%s has booted, at %s\n", p.Name, p.Port.Address())
 	return s.superviseKubelet(kubeletCommand(p))
 }
@@ -63,6 +67,9 @@ type services struct {
 	inputEnded chan struct{}
 	// running has the programs by process ID.
 	running map[int]string
+	// kept has the commands of the control plane by program. Those that have ended start again when restarts ticks.
+	kept     map[string][]string
+	restarts <-chan time.Time
 }
 
 func (s *services) start(command ...string) (pid int, err error) {
@@ -86,7 +93,7 @@ func logOf(program string) string { return "/var/log/" + filepath.Base(program) 
 var containerdNotReady = regexp.MustCompile(`(validate service connection: .*|server is not initialized yet")\n$`)
 
 // reap waits for every process that has ended. A program that failed by itself fails the node, whose tests
-// would otherwise run into their timeouts.
+// would otherwise run into their timeouts. Only the control plane may exit, as a leader does that loses its Lease.
 func (s *services) reap() error {
 	for {
 		var status syscall.WaitStatus
@@ -96,7 +103,7 @@ func (s *services) reap() error {
 		}
 		program, ours := s.running[pid]
 		delete(s.running, pid)
-		if !ours || status.ExitStatus() <= 0 {
+		if !ours || s.kept[program] != nil || status.ExitStatus() <= 0 {
 			continue
 		}
 		if log, _ := os.ReadFile(logOf(program)); !containerdNotReady.Match(log) {
@@ -145,6 +152,10 @@ func (s *services) superviseKubelet(command []string) error {
 		select {
 		case <-s.inputEnded:
 			return nil
+		case <-s.restarts:
+			if err := s.startKept(); err != nil {
+				return err
+			}
 		case received := <-s.signals:
 			if received != syscall.SIGCHLD {
 				wanted = received == startKubelet

@@ -24,6 +24,8 @@ type bootParameters struct {
 	Kubelet        string
 	Kubeconfig, CA []byte
 	Cgroups        cgroups
+	// ControlPlane is nil unless the node runs a part of the control plane.
+	ControlPlane *cluster.ControlPlane
 }
 
 // machine is one boot of a node.
@@ -40,7 +42,7 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 	if parameters.Kubelet, err = cluster.FindProgram("kubelet"); err != nil {
 		return err
 	}
-	member, err := cluster.Join(o.Dir, o.Name)
+	member, err := cluster.Join(o.Dir, o.Name, o.Port)
 	if err != nil {
 		return err
 	}
@@ -57,6 +59,7 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 		return err
 	}
 	parameters.Kubeconfig, parameters.CA, parameters.Cgroups = member.Kubeconfig, member.CA, m.cgroups
+	parameters.ControlPlane = member.ControlPlane
 
 	cmd := exec.Command("/proc/self/exe", InitCommand)
 	cmd.Args[0], cmd.Stdout, cmd.Stderr = "localcluster", out, out

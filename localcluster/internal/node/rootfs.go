@@ -17,7 +17,7 @@ type rootFilesystem string
 // mounted, so the node keeps no foreign filesystem busy.
 func enterRootFilesystem(p bootParameters) error {
 	root := rootFilesystem(p.path("root"))
-	for _, step := range []func(bootParameters) error{root.create, root.addKernel, root.hideFirmware, root.addSysctls, root.addFiles, root.pivot} {
+	for _, step := range []func(bootParameters) error{root.create, root.addKernel, root.hideFirmware, root.addSysctls, root.addFiles, root.addControlPlane, root.pivot} {
 		if err := step(p); err != nil {
 			return fmt.Errorf("building the node's filesystem: %w", err)
 		}
