@@ -243,14 +243,14 @@ func (m *Machine) KillKubelet(ctx context.Context) error { return m.do(ctx, "kil
 func (m *Machine) StartKubelet(ctx context.Context) error { return m.do(ctx, "start-kubelet") }
 
 // PauseKubelet leaves the kubelet no CPU time. Its port still accepts connections.
-func (m *Machine) PauseKubelet(ctx context.Context) error { return m.signalKubelet(ctx, "STOP") }
+func (m *Machine) PauseKubelet(ctx context.Context) error { return m.signal(ctx, "kubelet", "STOP") }
 
 // ContinueKubelet ends PauseKubelet.
-func (m *Machine) ContinueKubelet(ctx context.Context) error { return m.signalKubelet(ctx, "CONT") }
+func (m *Machine) ContinueKubelet(ctx context.Context) error { return m.signal(ctx, "kubelet", "CONT") }
 
-// signalKubelet finds only this kubelet, because the machine has its own PID namespace.
-func (m *Machine) signalKubelet(ctx context.Context, signal string) error {
-	_, err := m.Run(ctx, "busybox", "sh", "-c", "kill -"+signal+" $(pidof kubelet)")
+// signal finds only this machine's processes of the program, because the machine has its own PID namespace.
+func (m *Machine) signal(ctx context.Context, program, signal string) error {
+	_, err := m.Run(ctx, "busybox", "sh", "-c", "kill -"+signal+" $(pidof "+program+")")
 	return err
 }
 
@@ -297,14 +297,21 @@ func (m *Machine) stop() (err error) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return errors.Join(err, m.cutPower(), m.saveLogs())
+	return errors.Join(err, m.cutPower(), m.CopyLogs(m.rig.path("logs/"+m.Name)))
 }
 
-func (m *Machine) saveLogs() error {
-	logs := filepath.Join(m.rig.Cluster.Dir(), "nodes", m.Name, "var", "log")
+// CopyLogs copies the logs of the machine's programs and pods to a directory.
+func (m *Machine) CopyLogs(to string) error {
 	// This has only links to the logs of the pods, which do not resolve outside the node.
-	if err := os.RemoveAll(filepath.Join(logs, "containers")); err != nil {
-		return err
+	links, _ := filepath.Glob(filepath.Join(m.logDir(), "containers", "*")) // the pattern is valid
+	for _, link := range links {
+		if err := os.RemoveAll(link); err != nil {
+			return err
+		}
 	}
-	return results.Copy(m.rig.path("logs/"+m.Name), os.DirFS(logs))
+	return results.Copy(to, os.DirFS(m.logDir()))
+}
+
+func (m *Machine) logDir() string {
+	return filepath.Join(m.rig.Cluster.Dir(), "nodes", m.Name, "var", "log")
 }

@@ -51,6 +51,9 @@ func (r *Rig) nodeNames() (names []string) {
 }
 
 func (r *Rig) startNodes(ctx context.Context) error {
+	if r.cfg.ControlPlaneOnNodes {
+		return r.startControlPlaneMachines(ctx)
+	}
 	if r.cfg.Real {
 		return r.startMachines(ctx)
 	}

@@ -27,10 +27,11 @@ type Change struct {
 }
 
 // Observer watches pods, claims, PersistentVolumes, VolumeAttachments, nodes, CSINodes and events, and
-// records every change in order.
+// records every change in order. With Config.ControlPlaneOnNodes, it also records Leases and EndpointSlices.
 type Observer struct {
 	factory informers.SharedInformerFactory
 	cancel  context.CancelFunc
+	stopped <-chan struct{}
 
 	mu      sync.Mutex
 	changes []Change
@@ -39,32 +40,42 @@ type Observer struct {
 
 func newObserver(ctx context.Context, client kubernetes.Interface) (*Observer, error) {
 	watching, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	o := &Observer{factory: informers.NewSharedInformerFactory(client, 0), cancel: cancel, wake: make(chan struct{})}
+	o := &Observer{factory: informers.NewSharedInformerFactory(client, 0), cancel: cancel, stopped: watching.Done(), wake: make(chan struct{})}
+
+	// These are only cached.
+	o.factory.Discovery().V1().EndpointSlices().Informer()
+
 	core := o.factory.Core().V1()
-	for _, inf := range []cache.SharedIndexInformer{
+	if err := o.watch(ctx,
 		core.Pods().Informer(), core.Nodes().Informer(), core.Events().Informer(), core.PersistentVolumeClaims().Informer(),
 		core.PersistentVolumes().Informer(),
 		o.factory.Storage().V1().VolumeAttachments().Informer(), o.factory.Storage().V1().CSINodes().Informer(),
-	} {
+	); err != nil {
+		cancel()
+		return nil, err
+	}
+	return o, nil
+}
+
+// watch starts the informers of the factory, and records the changes of those that are given.
+func (o *Observer) watch(ctx context.Context, recorded ...cache.SharedIndexInformer) error {
+	for _, inf := range recorded {
 		if _, err := inf.AddEventHandler(cache.ResourceEventHandlerFuncs{
 			AddFunc:    func(obj any) { o.record("added", nil, obj) },
 			UpdateFunc: func(old, obj any) { o.record("updated", old, obj) },
 			DeleteFunc: func(obj any) { o.record("deleted", obj, nil) },
 		}); err != nil {
-			cancel()
-			return nil, err
+			return err
 		}
 	}
-	// These are only cached.
-	o.factory.Discovery().V1().EndpointSlices().Informer()
-	o.factory.Start(watching.Done())
+
+	o.factory.Start(o.stopped)
 	for kind, ok := range o.factory.WaitForCacheSync(ctx.Done()) {
 		if !ok {
-			cancel()
-			return nil, fmt.Errorf("watching %v: %w", kind, ctx.Err())
+			return fmt.Errorf("watching %v: %w", kind, ctx.Err())
 		}
 	}
-	return o, nil
+	return nil
 }
 
 func (o *Observer) record(verb string, old, obj any) {

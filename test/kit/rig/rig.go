@@ -62,6 +62,9 @@ type Config struct {
 	Installed bool
 	// Real is Installed on real nodes. They are in Rig.Machines, and Rig.Nodes is empty.
 	Real bool
+	// ControlPlaneOnNodes, with Real, runs etcd, Kubernetes' components and kube-proxy on each machine, and none
+	// outside them. It needs a Kubernetes that has kube-proxy. Nothing may stop or signal the control plane as a whole.
+	ControlPlaneOnNodes bool
 	// ClusterMode runs `ha-sidecar cluster` in place of the sidecar. external-attacher and external-provisioner serve
 	// Driver, the latter after StartUpstream. With TwoDrivers, SecondDriver has no attachments. Unpublishing revokes
 	// no access. Beside are the values of a sidecar for Driver. With Real, Start leaves ha-sidecar to InstallCluster.
@@ -180,6 +183,9 @@ func Start(ctx context.Context, cfg Config) (*Rig, error) {
 	if cfg.Untidy && !cfg.ClusterMode {
 		return nil, errors.New("rig: Config.Untidy needs ClusterMode")
 	}
+	if cfg.ControlPlaneOnNodes && !cfg.Real {
+		return nil, errors.New("rig: Config.ControlPlaneOnNodes needs Real")
+	}
 	if cfg.Services {
 		if !cfg.Real || !cfg.ClusterMode {
 			return nil, errors.New("rig: Config.Services needs Real and ClusterMode")
@@ -243,6 +249,11 @@ func (r *Rig) steps() []step {
 
 // Stop stops all parts in reverse order.
 func (r *Rig) Stop() error {
+	if r.cfg.ControlPlaneOnNodes && r.Observer != nil {
+		// Its watches would log errors while the machines stop.
+		r.Observer.stop()
+	}
+
 	errs := []error{r.StopSidecars(), r.StopUpstream()}
 	if r.Redfish != nil {
 		errs = append(errs, r.Redfish.Close())
@@ -293,6 +304,10 @@ func (r *Rig) startCluster(ctx context.Context) (err error) {
 	if r.Dynamic, err = dynamic.NewForConfig(r.Cluster.RESTConfig()); err != nil {
 		return err
 	}
+	if r.cfg.ControlPlaneOnNodes {
+		// There is nothing to observe until the machines have booted.
+		return nil
+	}
 	if r.Observer, err = newObserver(ctx, r.Client); err != nil || !r.cfg.ControllerManagerApart {
 		return err
 	}
@@ -300,10 +315,14 @@ func (r *Rig) startCluster(ctx context.Context) (err error) {
 }
 
 func (r *Rig) clusterConfig() testcluster.Config {
-	return testcluster.Config{
+	cfg := testcluster.Config{
 		Dir: filepath.Join(r.cfg.Dir, "cluster"), Args: r.cfg.ClusterArgs, FeatureGates: r.cfg.FeatureGates, AuditLog: r.cfg.AuditLog, Without: r.separateComponents(),
 		RealNodes: r.cfg.Real,
 	}
+	if r.cfg.ControlPlaneOnNodes {
+		cfg.ControlPlaneNodes = r.cfg.Nodes
+	}
+	return cfg
 }
 
 // RestartCluster stops the control plane process for the given time and restarts it with the same address

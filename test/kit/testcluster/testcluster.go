@@ -45,6 +45,9 @@ type Config struct {
 	Without []string
 	// RealNodes adds the network for "localcluster node".
 	RealNodes bool
+	// ControlPlaneNodes is how many real nodes run the control plane. If it is not 0, Start returns at once, and the
+	// API answers when most of those nodes have booted.
+	ControlPlaneNodes int
 	// Port of the API server; 0 for a free one.
 	Port int
 	// AuditLog is a file to write every request to.
@@ -149,6 +152,9 @@ func (c *Cluster) start(ctx context.Context, cfg Config) error {
 	}
 	if cfg.RealNodes {
 		args = append(args, "--real-nodes")
+	}
+	if cfg.ControlPlaneNodes != 0 {
+		args = append(args, "--control-plane-nodes", strconv.Itoa(cfg.ControlPlaneNodes))
 	}
 	if cfg.Port != 0 {
 		args = append(args, "--port", strconv.Itoa(cfg.Port))
