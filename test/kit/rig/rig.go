@@ -122,6 +122,8 @@ type Config struct {
 	DriverArgs []string
 	// AttacherArgs, with ClusterMode, are added to the flags of external-attacher.
 	AttacherArgs []string
+	// AttacherEnv, with ClusterMode on real nodes, has variables for external-attacher, as NAME=value.
+	AttacherEnv []string
 	// NodeDriverArgs are added to the flags of the driver on each node.
 	NodeDriverArgs []string
 	// Health is the driver's dialect: none, legacy or v1.13. Empty is v1.13, or none with Installed.

@@ -81,6 +81,7 @@ func (r *Rig) installVendors(ctx context.Context) error {
 		}
 		if _, err := r.Helm(ctx, "install", baseName(driver), vendorChart, "--create-namespace", "--wait", "--timeout=10m",
 			setJSON("lax", r.cfg.Lax), "--set=node="+r.cfg.VendorNode, setJSON("attacherArgs", append([]string{}, r.cfg.AttacherArgs...)),
+			setJSON("attacherEnv", append([]string{}, r.cfg.AttacherEnv...)),
 			"--set=name="+driver, "--set=stateDir="+stateDir, setJSON("attachRequired", driver == Driver), setJSON("replicas", replicas)); err != nil {
 			return err
 		}

@@ -12,3 +12,5 @@ node: ""
 lax: false
 # Further flags of external-attacher.
 attacherArgs: []
+# Variables of external-attacher, as NAME=value.
+attacherEnv: []

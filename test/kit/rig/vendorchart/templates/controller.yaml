@@ -49,6 +49,13 @@ spec:
             - {{ quote . }}
             {{- end }}
             {{- end }}
+          {{- if and (eq . "csi-attacher") $.Values.attacherEnv }}
+          env:
+            {{- range $.Values.attacherEnv }}
+            {{- $variable := splitn "=" 2 . }}
+            - {name: {{ $variable._0 }}, value: {{ quote $variable._1 }}}
+            {{- end }}
+          {{- end }}
           volumeMounts:
             - {name: socket, mountPath: /run/csi}
         {{- end }}
