@@ -40,19 +40,41 @@ func (db *Database) PowerFenced(f Failover) (Timeline, error) {
 
 // DetachFenced is PowerFenced for the detach fence, where the storage must have taken the volume from the node.
 func (db *Database) DetachFenced(ctx context.Context, f Failover) (Timeline, error) {
+	cutOff, err := db.unpublishedAt(ctx, f)
+	if err != nil {
+		return Timeline{}, err
+	}
+
+	name := f.Old.Spec.NodeName
+	return db.timeline(f, cutOff, db.OnAttachment(name, volume.Fenced),
+		db.OnAttachment(name, func(va *storagev1.VolumeAttachment) bool { return !va.Status.Attached }))
+}
+
+// SidecarFenced is DetachFenced for the sidecar. It calls the driver itself, so no object shows the driver's answer.
+func (db *Database) SidecarFenced(ctx context.Context, f Failover) (Timeline, error) {
+	cutOff, err := db.unpublishedAt(ctx, f)
+	if err != nil {
+		return Timeline{}, err
+	}
+
+	return db.timeline(f, cutOff, db.OnAttachment(f.Old.Spec.NodeName, volume.Fenced), nil)
+}
+
+// unpublishedAt returns when the storage took the volume from the node that the database left.
+func (db *Database) unpublishedAt(ctx context.Context, f Failover) (time.Time, error) {
 	ledger, err := db.world.Driver.Ledger(ctx)
 	if err != nil {
-		return Timeline{}, fmt.Errorf("reading the driver's ledger: %w", err)
+		return time.Time{}, fmt.Errorf("reading the driver's ledger: %w", err)
 	}
+
 	name := f.Old.Spec.NodeName
 	i := slices.IndexFunc(ledger, func(e state.Entry) bool {
 		return e.Op == state.OpUnpublish && e.Node == name && e.Volume == db.Volume.Spec.CSI.VolumeHandle && e.Time.After(f.Began)
 	})
 	if i < 0 {
-		return Timeline{}, fmt.Errorf("the volume was not unpublished from %s", name)
+		return time.Time{}, fmt.Errorf("the volume was not unpublished from %s", name)
 	}
-	return db.timeline(f, ledger[i].Time, db.OnAttachment(name, volume.Fenced),
-		db.OnAttachment(name, func(va *storagev1.VolumeAttachment) bool { return !va.Status.Attached }))
+	return ledger[i].Time, nil
 }
 
 func (f Failover) onOldNode(match func(*v1.Node) bool) func(rig.Change) bool {
@@ -70,7 +92,8 @@ func (db *Database) OnAttachment(node string, match func(*storagev1.VolumeAttach
 	}
 }
 
-// timeline checks the steps against cutOff, which is when the old node really lost its access.
+// timeline checks the steps against cutOff, which is when the old node really lost its access. If proven is nil,
+// that is also when the fence was proven.
 func (db *Database) timeline(f Failover, cutOff time.Time, begun, proven func(rig.Change) bool) (Timeline, error) {
 	var errs []error
 	first := func(what string, match func(rig.Change) bool) time.Duration {
@@ -81,7 +104,7 @@ func (db *Database) timeline(f Failover, cutOff time.Time, begun, proven func(ri
 		return at.Sub(f.Began)
 	}
 	t := Timeline{
-		Begun: first("record of the fence", begun), Proven: first("proof of the fence", proven),
+		Begun: first("record of the fence", begun), Proven: cutOff.Sub(f.Began),
 		Deleted: first("deletion of the pod", func(c rig.Change) bool {
 			pod, ok := c.Old.(*v1.Pod)
 			return ok && c.Verb == "deleted" && pod.UID == f.Old.UID
@@ -89,6 +112,9 @@ func (db *Database) timeline(f Failover, cutOff time.Time, begun, proven func(ri
 		Attached: first("attachment on another node",
 			db.OnAttachment(f.New.Spec.NodeName, func(va *storagev1.VolumeAttachment) bool { return va.Status.Attached })),
 		Committed: f.First.Acknowledged.Sub(f.Began),
+	}
+	if proven != nil {
+		t.Proven = first("proof of the fence", proven)
 	}
 	if at, found := db.world.Observer.First(f.Began, f.onOldNode(func(node *v1.Node) bool { return !nodestate.Reported(node).Ready() })); found {
 		t.Unknown = at.Sub(f.Began)
