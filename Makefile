@@ -21,7 +21,7 @@ COSIGN := 3.0.4
 MOTO := 5.1.22
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
-CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-placements bench-ordinary bench-monitor demo-real test-real test-chaos bench-power bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
+CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-placements bench-ordinary bench-monitor demo-real test-real test-chaos bench-power bench-three-machines bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
 ifneq ($(CHECKED_GOAL),)
 MISSING := $(shell GO=$(GO) MICROMAMBA='$(MICROMAMBA)' RACE='$(RACE)' ./hack/needs.sh $(CHECKED_GOAL) $(SCENARIO))
 ifneq ($(MISSING),)

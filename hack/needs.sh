@@ -43,7 +43,7 @@ fi
 if [[ "$target" =~ ^(test-all|e2e)$ ]]; then
   command -v promtool >/dev/null || command -v apt-get >/dev/null || lacks+=("promtool on the PATH: install Prometheus")
 fi
-if [[ "$target" =~ ^(test-storage|test-ceph|demo-real|test-real|test-chaos|bench-power|bench-cnpg|conformance|test-versions|images)$ || "${2:-}" = pulled-cord ]]; then
+if [[ "$target" =~ ^(test-storage|test-ceph|demo-real|test-real|test-chaos|bench-power|bench-three-machines|bench-cnpg|conformance|test-versions|images)$ || "${2:-}" = pulled-cord ]]; then
   [ -e /dev/loop-control ] || lacks+=("loop devices: run modprobe loop, or start the container with --privileged")
   type apt-get dpkg-deb >/dev/null 2>&1 || lacks+=("Debian or Ubuntu, whose packages the nodes are made of")
   command -v nsenter >/dev/null || lacks+=("nsenter: install util-linux")
@@ -62,5 +62,8 @@ if [[ "$target" =~ ^(test-storage|test-ceph-kernel|test-iscsi)$ ]]; then
 fi
 if [ "$target" = test-versions ] && [ -z "${MICROMAMBA:-}" ]; then
   lacks+=("micromamba on the PATH, since the older versions come from conda-forge")
+fi
+if [ "$target" = bench-three-machines ] && [ -z "${MICROMAMBA:-}" ]; then
+  lacks+=("micromamba on the PATH, since kube-proxy comes from conda-forge")
 fi
 [ ${#lacks[@]} = 0 ] || (IFS=';'; echo "make $target needs ${lacks[*]}$instead" | sed 's/;/; it needs /g')

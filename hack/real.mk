@@ -101,6 +101,10 @@ test-chaos: kubelet $(REAL_RIG) ## 20 random faults under PostgreSQL on real kub
 bench-power: newest-kubelet $(REAL_RIG) $(POWER_RIG) ## Measure 10 failovers of PostgreSQL in each case, 2 h; CASES='hung|exited|off|silent|quick-status|short-lease|leader' TESTFLAGS="-runs=3 -parallel=2" (root, Debian)
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 6h -run 'TimeToTheNextCommit/($(CASES))' ./test/suites/durability $(TESTFLAGS)
 
+.PHONY: bench-three-machines
+bench-three-machines: kubelet $(REAL_RIG) $(IMAGES)/csi-provisioner.tar $(IMAGES)/csi-attacher.tar ## Measure 10 power cuts in each case on three machines that also run the control plane; CASES='cluster-lease|sidecar-lease|cluster-defaults|sidecar-defaults' TESTFLAGS="-runs=12 -parallel=2" (root, Debian, micromamba)
+	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 6h -run 'PowerCutsOnThreeMachines/($(CASES))' ./test/suites/durability $(TESTFLAGS)
+
 .PHONY: bench-cnpg
 bench-cnpg: kubelet $(REAL_RIG) $(CNPG_RIG) ## Measure CloudNativePG through six faults, 20 min; TESTFLAGS="-without-ha-sidecar -rounds=3" CASES=partition (root, Debian)
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run 'CloudNativePG/($(CASES))' ./test/suites/real $(TESTFLAGS)
