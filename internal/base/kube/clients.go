@@ -89,6 +89,7 @@ func NewClients(ctx context.Context, cfg Config) (*Clients, error) {
 	base.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
 	// Both ends would run gzip for each event of a watch.
 	base.DisableCompression = true
+	base.Wrap(func(next http.RoundTripper) http.RoundTripper { return watchResumer{next} })
 	clients := &Clients{}
 
 	lease := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/lease")
