@@ -162,8 +162,8 @@ linters:
       - {path: '^(internal/base/kube|internal/cli/inject|pkg/kri|test)/|_test\.go$', linters: [forbidigo], text: ask kube.AttachRequired}
       # hacontroller without a plan has no caches of claims and classes.
       - {path: ^pkg/hacontroller/rule\.go, linters: [forbidigo], text: LooksLikeSharedDisk}
-      # The others ask about other pods: a sidecar, a webhook, the control plane, or a mount that has not failed yet.
-      - {path: '^(internal/(moving/move|base/kube|cli/statuscmd|node/controlplane|report/dependency)|pkg/kri|test)/|^pkg/health/mounts\.go$|_test\.go$', linters: [forbidigo], text: how far the successor is}
+      # The others ask about other pods: a sidecar, a webhook, the control plane, a mount that has not failed yet, or those that show a boot.
+      - {path: '^(internal/(moving/move|base/kube|cli/statuscmd|node/controlplane|report/dependency)|pkg/kri|test)/|^(pkg/health/mounts|internal/node/nodestate/boot)\.go$|_test\.go$', linters: [forbidigo], text: how far the successor is}
       # Only budget turns a setting into a number of nodes. The others check its spelling or show the number, and kri reads ports.
       - {path: '^(internal/moving/budget|pkg/kri|test)/|^(pkg/failover/(config|compat|events|metrics|status)|internal/cli/statuscmd/screen)\.go$|_test\.go$', linters: [forbidigo], text: for the limit}
       # The fences, the row of each in app, and the format of the network fence's record.

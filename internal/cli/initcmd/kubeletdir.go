@@ -3,7 +3,6 @@ package initcmd
 import (
 	"path"
 
-	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
@@ -31,7 +30,7 @@ func (p *planner) kubeletDirs() []string {
 
 	dirs := sets.New[string]()
 	for _, pod := range p.pods {
-		if pod.Status.Phase != v1.PodRunning || !move.IsOwnedBy(pod, "DaemonSet") || windows.Has(pod.Spec.NodeName) {
+		if !move.HasStarted(pod) || !move.IsOwnedBy(pod, "DaemonSet") || windows.Has(pod.Spec.NodeName) {
 			continue
 		}
 		if dir := inject.KubeletDirOf(pod.Spec.Volumes); path.IsAbs(dir) && dir != "/" {

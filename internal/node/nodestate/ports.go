@@ -40,6 +40,9 @@ type port struct {
 
 func (p port) answers() bool { return !p.probedAt.IsZero() && p.missedSince.IsZero() }
 
+// refuses reports whether the port refuses connections, and no renewal has shown yet that a firewall does that.
+func (p port) refuses() bool { return p.answers() && !p.refusedSince.IsZero() }
+
 // after returns what is known after one more probe, and what that probe means. renewedAt is when the node's Lease was
 // last seen to change.
 func (p port) after(result probeResult, began, renewedAt time.Time) (port, probeResult) {
@@ -94,7 +97,7 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 		p := l.ports[name]
 		var interval time.Duration
 		switch late := seen.isLate(now); {
-		case !late && p.answers() && !p.refusedSince.IsZero():
+		case !late && p.refuses():
 			interval = 0 // until the next renewal shows who refuses
 		case !late && p.answers(), late && l.isKnownOff(name):
 			continue
