@@ -60,14 +60,15 @@ func TestStatusWatchLeavesASilentConnection(t *testing.T) {
 	defer watch.Kill()
 	w.MustAwait(ctx, t, "status has searched for ha-sidecar", func() bool { return strings.Contains(watch.Tail(), "trying again") })
 
+	before := api.Accepted()
 	api.Silence()
-	w.awaitLeader(ctx, t, w.startReplica(ctx, t))
 
-	w.MustAwait(ctx, t, "status finds ha-sidecar", func() bool {
-		screen := watch.Tail()
-		if strings.Contains(screen, "--request-timeout") {
-			t.Fatalf("status has stayed on the dead connection:\n%s", screen)
-		}
-		return strings.Contains(screen, rig.Driver)
-	})
+	w.MustAwait(ctx, t, "status connects again", func() bool { return api.Accepted() > before })
+	if screen := watch.Tail(); strings.Contains(screen, "--request-timeout") {
+		t.Errorf("status has stayed on the dead connection until its request timed out:\n%s", screen)
+	}
+
+	w.awaitLeader(ctx, t, w.startReplica(ctx, t))
+	instance := "ha-sidecar beside " + strings.ReplaceAll(rig.Driver, ".", "-")
+	w.MustAwait(ctx, t, "status finds the new replica", func() bool { return strings.Contains(watch.Tail(), instance) })
 }
