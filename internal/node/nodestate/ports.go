@@ -177,7 +177,8 @@ func (l *Leases) recordProbes(began time.Time, names []string, results []probeRe
 	for i, name := range names {
 		// A probe that is older than the first reading of the Lease would make a dead node look filtered.
 		seen, known := l.seen[name]
-		if !known || !seen.renewed && began.Before(seen.at) {
+		predatesLease := !seen.renewed && began.Before(seen.at)
+		if !known || predatesLease {
 			continue
 		}
 
