@@ -66,6 +66,7 @@ type HAController struct {
 	recovered        func(handle volume.Handle, node string) bool
 	nodeClean        func(handle volume.Handle, node string, heldSince time.Time) bool
 	silentNodes      func() []string
+	apiAvailableFor  func() time.Duration
 	nodeRenewed      func(ctx context.Context, node string) (bool, error)
 	nodeFailed       func(ctx context.Context, node string) (bool, error)
 	verdicts         func() []volume.Verdict

@@ -31,12 +31,20 @@ const (
 	taintEvictionReason = "DeletionByTaintManager"
 )
 
+// WithAPIAvailability tells how long the API server has been up. Kubernetes deletes no pod during an outage, so the wait
+// for its deletions begins again afterwards.
+func WithAPIAvailability(availableFor func() time.Duration) Option {
+	return func(hac *HAController) { hac.apiAvailableFor = availableFor }
+}
+
 // deletionsByName is what is known of Kubernetes' deletions on one node.
 type deletionsByName struct {
 	now time.Time
 	// since is when the operation first wanted to remove its pods by force.
-	since  time.Time
-	taints taintHistory
+	since time.Time
+	// apiSince is when the API server last became available, or zero if that is not known.
+	apiSince time.Time
+	taints   taintHistory
 	// collected is true if the garbage collector deletes pods of the node.
 	collected bool
 	// backlog is how long kube-controller-manager takes to send one request for each pod that it may be deleting.
@@ -51,17 +59,21 @@ func (d deletionsByName) wait(pod *v1.Pod) time.Duration {
 	return max(d.waitForEviction(pod), d.waitForCollector(pod), 0)
 }
 
-func (d deletionsByName) timeout() time.Duration { return deletionTimeout + failingRequests*d.backlog }
+// untilTimeout returns how long Kubernetes still has for a deletion that it began at start.
+func (d deletionsByName) untilTimeout(start time.Time) time.Duration {
+	timeout := deletionTimeout + failingRequests*d.backlog
+	return move.Latest(start, d.apiSince).Add(timeout).Sub(d.now)
+}
 
 func (d deletionsByName) waitForEviction(pod *v1.Pod) time.Duration {
 	starts := slices.DeleteFunc(d.taints.evictionStarts(pod), func(start time.Time) bool {
-		return start.Sub(d.now) > evictionLag || d.now.Sub(start) >= d.timeout()
+		return start.Sub(d.now) > evictionLag || d.untilTimeout(start) <= 0
 	})
 	if len(starts) == 0 {
 		return 0
 	}
 	last := slices.MaxFunc(starts, time.Time.Compare)
-	untilTimeout := last.Add(d.timeout()).Sub(d.now)
+	untilTimeout := d.untilTimeout(last)
 	switch {
 	case pod.DeletionTimestamp == nil:
 		return untilTimeout
@@ -69,7 +81,7 @@ func (d deletionsByName) waitForEviction(pod *v1.Pod) time.Duration {
 		return 0
 	}
 	// The eviction of a terminating pod leaves no trace, so it gets the time that its requests take.
-	end := move.Latest(last, deletionTime(pod)).Add(evictionLag + evictionRequests*d.backlog)
+	end := move.Latest(last, deletionTime(pod), d.apiSince).Add(evictionLag + evictionRequests*d.backlog)
 	return min(end.Sub(d.now), untilTimeout)
 }
 
@@ -79,7 +91,7 @@ func (d deletionsByName) waitForCollector(pod *v1.Pod) time.Duration {
 	if !d.collected || !kube.Finished(pod) {
 		return 0
 	}
-	return d.since.Add(d.timeout()).Sub(d.now)
+	return d.untilTimeout(d.since)
 }
 
 // mayShareName is false for the pods of owners that are known to give each pod a new name.
@@ -120,6 +132,9 @@ func (hac *HAController) deletionsOn(l *live, op *operation) deletionsByName {
 		hac.taints.observe(op.node, noExecuteTaints(l.node), now) // the cache may be behind
 	}
 	d := deletionsByName{now: now, since: cmp.Or(p.removingSince, now), taints: hac.taints.of(op.node), collected: isCollected(l.node)}
+	if hac.apiAvailableFor != nil {
+		d.apiSince = now.Add(-hac.apiAvailableFor())
+	}
 	if len(d.taints) > 0 || d.collected {
 		// The requests for a pod stay queued when the pod is gone.
 		p.queuedPods = max(p.queuedPods, len(l.pods)+hac.podsOnOtherFailedNodes(op.node))

@@ -13,14 +13,14 @@ import (
 )
 
 // fullNode runs a controller for a node with pod p and 80 others. Kubernetes takes 12 s to evict them.
-func fullNode(t *testing.T, ready bool) *fixture {
+func fullNode(t *testing.T, ready bool, options ...Option) *fixture {
 	pod := aPod("p", "a")
 	pod.Spec.Tolerations = []v1.Toleration{{Key: v1.TaintNodeUnreachable, Operator: v1.TolerationOpExists, TolerationSeconds: new(int64(300))}}
 	s := newFixture(t, aNode(ready), []string{"a"}, pod)
 	for i := range 80 {
 		s.client.Add(aPod(fmt.Sprint("other-", i)))
 	}
-	s.start(WithFencer(s.fencer), WithReconcileInterval(time.Hour))
+	s.start(append(options, WithFencer(s.fencer), WithReconcileInterval(time.Hour))...)
 	return s
 }
 
@@ -138,6 +138,31 @@ func TestNameIsKeptOnceTheGarbageCollectorHasMarkedThePod(t *testing.T) {
 			mark(s)
 			s.signal("a")
 			s.wantPodFor(time.Minute)
+			advance(30 * time.Second)
+			s.exists("p", false)
+		})
+	}
+}
+
+func TestNameIsKeptAgainAfterAnOutageOfTheAPIServer(t *testing.T) {
+	for name, c := range map[string]struct {
+		before  []func(*v1.Pod)
+		keptFor time.Duration
+	}{
+		"the eviction has not landed":  {nil, time.Minute},
+		"the eviction leaves no trace": {[]func(*v1.Pod){deletedGracefully}, 15 * time.Second},
+	} {
+		runCase(t, name, func(t *testing.T) {
+			const outage = 5 * time.Minute
+			backAt := time.Now().Add(outage)
+			s := fullNode(t, false, WithAPIAvailability(func() time.Duration { return max(time.Since(backAt), 0) }))
+			s.changePod(c.before...)
+			s.taintNoExecute(v1.TaintNodeOutOfService)
+			advance(outage)
+
+			s.signal("a")
+
+			s.wantPodFor(c.keptFor)
 			advance(30 * time.Second)
 			s.exists("p", false)
 		})

@@ -72,6 +72,9 @@ func (m *Monitor) triggerLeaseCheck() {
 // Evidence returns what the probes of the kubelets' ports and the power devices have shown. Changed signals a change.
 func (m *Monitor) Evidence() volume.NodeEvidence { return m.leases.Evidence() }
 
+// APIAvailableFor returns how long the API server has been up without interruption. It is zero during an outage.
+func (m *Monitor) APIAvailableFor() time.Duration { return m.leases.APIAvailableFor() }
+
 // NoteReadsOff records whether a proven power device reads a machine as off. renewTime is that of the node's Lease
 // before the device was asked.
 func (m *Monitor) NoteReadsOff(node string, renewTime time.Time, off bool) {

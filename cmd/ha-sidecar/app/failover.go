@@ -188,6 +188,7 @@ func buildMover(d deps, c *controllers, policy failover.Policy, failing <-chan s
 		hacontroller.WithNodeFailed(c.monitor.NodeFailedEarly),
 		hacontroller.WithNodeRenewed(c.monitor.NodeRenewed),
 		hacontroller.WithSilentNodes(c.silentNodes),
+		hacontroller.WithAPIAvailability(c.monitor.APIAvailableFor),
 		hacontroller.WithVerdicts(c.monitor.Verdicts),
 		hacontroller.WithNodeClean(c.monitor.Clean),
 		hacontroller.WithRegistry(d.registry),

@@ -40,6 +40,9 @@ func (a *availability) availableFor(now time.Time) time.Duration {
 	return now.Sub(a.since)
 }
 
+// APIAvailableFor returns how long the API server has answered the probe without interruption.
+func (l *Leases) APIAvailableFor() time.Duration { return l.server.availableFor(l.cfg.Clock.Now()) }
+
 // couldRenewFor returns how long the kubelets are known to have been able to renew their Leases. The probe only reads,
 // and what has ended the last leader may have been an outage of writes. So the time as a standby does not count.
 func (l *Leases) couldRenewFor(now time.Time) time.Duration {
