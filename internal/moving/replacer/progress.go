@@ -69,10 +69,26 @@ func (c *Controller) isAtADeadEnd(p *progress, now time.Time) bool {
 		if now.Sub(p.began) >= timeout {
 			return true
 		}
+	}
 
-		// On a node that is only cut off, the pod worked until its fence. So this wait is a cost of the move.
-		awaitsOperator := move.OperatorGroup(old) != "" && c.isGone(old) && !c.hasSuccessor(old)
-		if awaitsOperator && now.Sub(p.since) >= operatorActsWithin {
+	// The operator that is missing may be on any failed node.
+	for _, each := range c.failovers {
+		if c.lacksOperator(each, now) {
+			return true
+		}
+	}
+	return false
+}
+
+// lacksOperator reports whether an operator has had its time to replace a pod that a failover has removed. On a node that
+// is only cut off, the pod worked until its fence, so this wait is a cost of the move.
+func (c *Controller) lacksOperator(p *progress, now time.Time) bool {
+	if now.Sub(p.since) < operatorActsWithin {
+		return false
+	}
+
+	for _, old := range p.awaited {
+		if move.OperatorGroup(old) != "" && c.isGone(old) && !c.hasSuccessor(old) {
 			return true
 		}
 	}

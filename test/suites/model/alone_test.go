@@ -275,6 +275,21 @@ func TestPodThatWorksStaysWhileItsDetachFails(t *testing.T) {
 	}
 }
 
+// The finalizer keeps the failover of the operator's own node from showing that the operator is missing.
+func TestOperatorOnAnotherFailedNodeIsReplacedInTime(t *testing.T) {
+	p := pairedHistory{
+		protection: protection{detach: true},
+		traits:     map[string]string{"n0": "an operator of any name", "n3": "an operator of any name"},
+		incidents: []incident{
+			{"a finalizer stays", "n0", 20 * time.Second, 5 * time.Minute},
+			{"a dead kubelet", "n3", 30 * time.Second, never},
+			{"a dead kubelet", "n0", 53 * time.Second, never},
+		},
+	}
+	p.cluster.nodes = 11
+	p.compare(t)
+}
+
 func TestPowerCycleKeepsAPodThatHasOptedOut(t *testing.T) {
 	p := pairedHistory{protection: protection{power: true}, optOutOn: "n1", incidents: []incident{{"a shutdown", "n1", 30 * time.Second, 20 * time.Second}}}
 	if _, alone := p.compare(t); !alone.keptItsPod {
