@@ -15,10 +15,19 @@ type reconnection struct {
 	lostAt, backAt time.Time
 }
 
+// lastRenewal is when this process saw the Lease renewed. A new leader that has seen no renewal goes by the kubelet's
+// clock. If that is wrong, the circuit breaker opens as for any two failures.
+func (s observation) lastRenewal() time.Time {
+	if s.renewed {
+		return s.at
+	}
+	return s.renewTime
+}
+
 // reconnectionAfterRenewal returns the node's last reconnection, given that it has just renewed its Lease.
 func (s observation) reconnectionAfterRenewal(now time.Time) reconnection {
 	if s.life.result == kubeletAnswers {
-		return reconnection{lostAt: s.at, backAt: now}
+		return reconnection{lostAt: s.lastRenewal(), backAt: now}
 	}
 	return s.reconnection
 }
@@ -46,7 +55,7 @@ func (l *Leases) findReconnecting(e volume.NodeEvidence, now time.Time) (names [
 		lostAt, reconnects := l.reconnectingSince(name, e.Alive[name], now)
 		stoppedWithIt := func(dead string) bool {
 			seen := l.seen[dead]
-			return dead != name && seen.renewed && seen.at.Sub(lostAt).Abs() <= seen.lateAfter
+			return dead != name && seen.lastRenewal().Sub(lostAt).Abs() <= seen.lateAfter
 		}
 
 		// Kubelets that lose the API server for no visible reason are a mass failure, whose last node gets time to return.
@@ -67,7 +76,7 @@ func (l *Leases) reconnectingSince(name string, life volume.SignOfLife, now time
 	}
 
 	if life.KubeletAnswers {
-		return seen.at, life.FailsAt.IsZero() || now.Before(life.FailsAt)
+		return seen.lastRenewal(), life.FailsAt.IsZero() || now.Before(life.FailsAt)
 	}
 
 	// A kubelet renews its Lease some seconds before it reports its node as Ready again.

@@ -155,39 +155,50 @@ func (l layout) recoversWithin(dead string, usesLease bool) time.Duration {
 
 func TestRandomPlacements(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*histories; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			h := newHistory(seed, 11)
-			l := h.drawLayout()
-			dead := oneOf(h, "n1", "n2") // n0 has a volume that no detach can fence.
-			usesLease := h.oneIn(2)
-
-			s := threeMachines()
-			if usesLease {
-				s = threeMachines(byLease)
-			}
-			s.roles = stacked
-			s.prepare = func(w *world) {
-				w.deployAttacherOn([]string{l.attachers[0].machine, l.attachers[1].machine}, "--reconcile-sync="+neverReconciles)
-			}
-
-			play(t, s, func(w *world) {
-				w.logf("%s loses power in %+v, with the flags %v", dead, l, s.flags)
-				leader, standby := w.startPair()
-				w.run(h.seconds(0, 9))
-
-				w.do(func() {
-					w.onIntervention = func(i intervention) {
-						if i.machine.name != dead {
-							w.violated("on a healthy node: %s", i)
-						}
-					}
-					l.cutPower(w, dead, leader, standby)
-				})
-				w.await("all pods run", l.recoversWithin(dead, usesLease), w.allRun)
-				w.run(time.Minute)
-			})
-		})
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { playPlacement(t, seed) })
 	}
+}
+
+// In these, the dead machine had the leader, and the API server of the standby and of a kubelet. The standby leads only
+// once most nodes look down, and so forgets what it has seen.
+func TestLeaderWithoutObservationsRecognizesAReconnectingKubelet(t *testing.T) {
+	for _, seed := range []uint64{98, 105, 213, 478} {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { playPlacement(t, seed) })
+	}
+}
+
+func playPlacement(t *testing.T, seed uint64) {
+	t.Helper()
+	h := newHistory(seed, 11)
+	l := h.drawLayout()
+	dead := oneOf(h, "n1", "n2") // n0 has a volume that no detach can fence.
+	usesLease := h.oneIn(2)
+
+	s := threeMachines()
+	if usesLease {
+		s = threeMachines(byLease)
+	}
+	s.roles = stacked
+	s.prepare = func(w *world) {
+		w.deployAttacherOn([]string{l.attachers[0].machine, l.attachers[1].machine}, "--reconcile-sync="+neverReconciles)
+	}
+
+	play(t, s, func(w *world) {
+		w.logf("%s loses power in %+v, with the flags %v", dead, l, s.flags)
+		leader, standby := w.startPair()
+		w.run(h.seconds(0, 9))
+
+		w.do(func() {
+			w.onIntervention = func(i intervention) {
+				if i.machine.name != dead {
+					w.violated("on a healthy node: %s", i)
+				}
+			}
+			l.cutPower(w, dead, leader, standby)
+		})
+		w.await("all pods run", l.recoversWithin(dead, usesLease), w.allRun)
+		w.run(time.Minute)
+	})
 }
 
 // One of two nodes is no majority, so its port proves nothing and Kubernetes has to notice the failure.
