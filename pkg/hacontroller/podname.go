@@ -31,8 +31,8 @@ const (
 	taintEvictionReason = "DeletionByTaintManager"
 )
 
-// WithAPIAvailability tells how long the API server has been up. Kubernetes deletes no pod during an outage, so the wait
-// for its deletions begins again afterwards.
+// WithAPIAvailability sets the function that returns how long the API server has been up, or zero during an outage.
+// Kubernetes deletes no pod during an outage, so the wait for its deletions begins again afterwards.
 func WithAPIAvailability(availableFor func() time.Duration) Option {
 	return func(hac *HAController) { hac.apiAvailableFor = availableFor }
 }
@@ -132,15 +132,29 @@ func (hac *HAController) deletionsOn(l *live, op *operation) deletionsByName {
 		hac.taints.observe(op.node, noExecuteTaints(l.node), now) // the cache may be behind
 	}
 	d := deletionsByName{now: now, since: cmp.Or(p.removingSince, now), taints: hac.taints.of(op.node), collected: isCollected(l.node)}
-	if hac.apiAvailableFor != nil {
-		d.apiSince = now.Add(-hac.apiAvailableFor())
-	}
+	d.apiSince = hac.apiAvailableSince(p, now)
 	if len(d.taints) > 0 || d.collected {
 		// The requests for a pod stay queued when the pod is gone.
 		p.queuedPods = max(p.queuedPods, len(l.pods)+hac.podsOnOtherFailedNodes(op.node))
 		d.backlog = time.Duration(p.queuedPods) * requestInterval
 	}
 	return d
+}
+
+// apiAvailableSince returns when the API server last became available, or zero if that is not known. The caller has
+// just read from it.
+func (hac *HAController) apiAvailableSince(p *progress, now time.Time) time.Time {
+	if hac.apiAvailableFor == nil {
+		return time.Time{}
+	}
+	if availableFor := hac.apiAvailableFor(); availableFor > 0 {
+		p.readDespiteOutageAt = time.Time{}
+		return now.Add(-availableFor)
+	}
+
+	// The first read that has worked ends the outage. Otherwise a probe that always fails would keep the pod for ever.
+	p.readDespiteOutageAt = cmp.Or(p.readDespiteOutageAt, now)
+	return p.readDespiteOutageAt
 }
 
 // podsOnOtherFailedNodes counts the pods whose deletions may be in the same queue.

@@ -169,6 +169,19 @@ func TestNameIsKeptAgainAfterAnOutageOfTheAPIServer(t *testing.T) {
 	}
 }
 
+func TestNameIsFreedIfOnlyTheProbeOfTheAPIServerFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := fullNode(t, false, WithAPIAvailability(func() time.Duration { return 0 }))
+		s.taintNoExecute(v1.TaintNodeOutOfService)
+
+		s.signal("a")
+
+		s.wantPodFor(time.Minute)
+		advance(30 * time.Second)
+		s.exists("p", false)
+	})
+}
+
 func TestNameIsFreedIfKubernetesNeverEvictsThePod(t *testing.T) {
 	for write, ready := range map[string]bool{"delete pods p": false, "evict p": true} {
 		runCase(t, write, func(t *testing.T) {

@@ -68,6 +68,8 @@ type progress struct {
 	deletedInOldBoot bool
 	// removingSince is when the pods were first due to be deleted by force.
 	removingSince time.Time
+	// readDespiteOutageAt is when a live read first worked while the API server was reported to be down, or zero.
+	readDespiteOutageAt time.Time
 	// steppingDownSince is when each pod's time to step down began.
 	steppingDownSince map[types.UID]time.Time
 	// queuedPods is the largest number of pods that Kubernetes may have been deleting at once.
