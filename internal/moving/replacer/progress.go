@@ -80,8 +80,8 @@ func (c *Controller) isAtADeadEnd(p *progress, now time.Time) bool {
 	return false
 }
 
-// lacksOperator reports whether an operator has had its time to replace a pod that a failover has removed. On a node that
-// is only cut off, the pod worked until its fence, so this wait is a cost of the move.
+// lacksOperator reports whether a failover has removed a pod, and its operator has not created a successor in time. That
+// time is short, because on a node that is only cut off, the pod would still work without the failover.
 func (c *Controller) lacksOperator(p *progress, now time.Time) bool {
 	if now.Sub(p.since) < operatorActsWithin {
 		return false

@@ -15,8 +15,8 @@ type reconnection struct {
 	lostAt, backAt time.Time
 }
 
-// lastRenewal is when this process saw the Lease renewed. A new leader that has seen no renewal goes by the kubelet's
-// clock. If that is wrong, the circuit breaker opens as for any two failures.
+// lastRenewal returns when this process saw the Lease renewed. If it has seen no renewal, it returns the time in the
+// Lease. A kubelet with a wrong clock then does not count as reconnecting, and may open the circuit breaker.
 func (s observation) lastRenewal() time.Time {
 	if s.renewed {
 		return s.at
