@@ -14,6 +14,7 @@
 //	fragile       Jobs, ephemeral volumes, and StatefulSets whose pods need their peers
 //	machines      machines and their kubelets
 //	mounting      mounts that take time or fail, and the kubelet's events
+//	runtime       nodes that renew their Lease, and start no pod or have a hung container runtime
 //	monitor       the node monitor and its reports
 //	shutdown      the kubelet's graceful node shutdown
 //	ports         what the kubelets' ports answer

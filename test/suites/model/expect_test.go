@@ -75,7 +75,7 @@ func (w *world) runsWell(name string) bool {
 	if len(writers) > 1 && !w.usesShare(name) {
 		return false
 	}
-	return slices.ContainsFunc(writers, func(m *machine) bool { return !m.cut && !m.broken.Has(name) })
+	return slices.ContainsFunc(writers, func(m *machine) bool { return !m.cut && !m.broken.Has(name) && !m.runtimeHangs() })
 }
 
 func (w *world) allRun() bool {

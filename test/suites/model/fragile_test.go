@@ -200,9 +200,5 @@ func (w *world) probePeers(name string) {
 		return
 	}
 
-	w.editPod(name, func(pod *v1.Pod) {
-		pod.Status.ContainerStatuses[0].Ready = hasQuorum
-		setCondition(pod, v1.PodCondition{Type: v1.ContainersReady, Status: conditionOf(hasQuorum)})
-		setCondition(pod, v1.PodCondition{Type: v1.PodReady, Status: conditionOf(hasQuorum)})
-	})
+	w.editPod(name, func(pod *v1.Pod) { setProbeResult(pod, hasQuorum) })
 }

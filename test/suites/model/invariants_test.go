@@ -168,7 +168,7 @@ func (w *world) checkWriters() {
 	for _, pod := range w.workloads {
 		var writers []*machine
 		for _, m := range w.machines {
-			if m.mayWrite(pod.Name) && w.storage.admits(m, pod.Name) {
+			if m.mayWrite(pod.Name) && w.storage.admits(m, pod.Name) && !w.isAbandonedByKubernetes(m, pod) {
 				writers = append(writers, m)
 			}
 		}
@@ -177,6 +177,25 @@ func (w *world) checkWriters() {
 			w.violated("%s and %s both write volume %s", writers[0].name, writers[1].name, pod.Name)
 		}
 	}
+}
+
+// canGetSecondWriter reports whether Kubernetes starts the successor of a workload's pod while that pod still writes,
+// although the claim is ReadWriteOnce. A StatefulSet waits for the pod, and a volume with attachments for its detach.
+func (w *world) canGetSecondWriter(template *v1.Pod) bool {
+	return template.GenerateName != "" && !needsAttachment(template.Name) && !w.usesShare(template.Name)
+}
+
+// isAbandonedByKubernetes reports whether Kubernetes has evicted such a pod from a machine at the end of its
+// toleration. The second writer is then not the work of ha-sidecar.
+func (w *world) isAbandonedByKubernetes(m *machine, template *v1.Pod) bool {
+	node := w.nodes[m.name]
+	if !w.canGetSecondWriter(template) || node == nil || hasOutOfService(node) {
+		return false
+	}
+
+	return slices.ContainsFunc(w.podsOn(m.name), func(pod *v1.Pod) bool {
+		return pod.UID == m.runs[template.Name] && podCondition(pod, v1.DisruptionTarget).Reason == "DeletionByTaintManager"
+	})
 }
 
 // isAzures reports whether a taint is the one that Azure gives each stopped VM.

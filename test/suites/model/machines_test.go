@@ -68,6 +68,8 @@ type machine struct {
 	awaitsStorage sets.Set[string]
 	// mounts has the mounts that are under way or have yet to be undone, by workload.
 	mounts map[string]*mount
+	// failedProbes has the pods that are not Ready because its container runtime has hung.
+	failedProbes sets.Set[types.UID]
 	// pluginDown is true while no node plugin is registered with its kubelet. No reboot changes it.
 	pluginDown bool
 	// fenced are the volumes that it has lost to a fence, and still has mounted.
@@ -106,6 +108,10 @@ type ailments struct {
 	flaps bool
 	// notReady: the kubelet works, but reports Ready=False.
 	notReady bool
+	// startError: the kubelet starts no pod, and reports this.
+	startError startError
+	// runtimeHungAt is when the container runtime began to hang, or zero.
+	runtimeHungAt time.Time
 	// storageLost: the node plugin of blockDriver reports that it cannot reach the storage.
 	storageLost bool
 	// ioHangs: the workloads whose mounts have failed get no error, and cannot be killed.
@@ -183,7 +189,7 @@ func (w *world) runKubelet(m *machine) {
 		}
 		w.renew(m)
 	case !m.started || m.mute || m.shutdown != nil:
-	case node == nil, node.Status.Conditions[0].Status != conditionOf(!m.notReady), node.Status.NodeInfo.BootID != m.bootID():
+	case node == nil, node.Status.Conditions[0].Status != m.readiness().Status, node.Status.NodeInfo.BootID != m.bootID():
 		w.reportStatus(m)
 	default:
 		if m.quick && w.isDue(2*time.Second) {
@@ -210,7 +216,7 @@ func (w *world) reportStatus(m *machine) {
 		w.reportNewSandboxes(m)
 	}
 	w.editNode(m.name, func(node *v1.Node) {
-		node.Status.NodeInfo.BootID, node.Status.Conditions = m.bootID(), ready(conditionOf(!m.notReady))
+		node.Status.NodeInfo.BootID, node.Status.Conditions = m.bootID(), []v1.NodeCondition{m.readiness()}
 		node.Status.VolumesInUse = m.volumesInUse()
 	})
 	w.reportInterfaces(m)
@@ -275,6 +281,11 @@ func (w *world) reportVolumesInUse(m *machine) {
 }
 
 func (w *world) runPods(m *machine, node *v1.Node) {
+	if m.runtimeHangs() {
+		w.failProbes(m)
+		return
+	}
+
 	w.undoMounts(m)
 	for name, uid := range m.runs {
 		if m.cannotKill(name) {
@@ -317,6 +328,8 @@ func (w *world) startPod(m *machine, node *v1.Node, pod *v1.Pod) {
 		w.endPod(pod.Name, v1.PodFailed)
 	case w.ownFaults[workload] == lacksSecret:
 		w.failSecretMount(pod)
+	case m.startError != startError{} && w.canMount(m, workload):
+		w.failStart(m, pod)
 	case !mustLeave(pod, node) && w.canMount(m, workload) && w.mountVolume(m, pod):
 		m.runs[workload] = pod.UID
 		w.reportVolumesInUse(m)

@@ -53,7 +53,7 @@ func (w *world) addMachine(registered time.Time) *machine {
 		name: fmt.Sprint("n", i), address: fmt.Sprint("192.0.2.", i+1), on: true, bootTime: 15 * time.Second, renewed: time.Now(),
 		cords: max(1, w.cords), deadOutlets: sets.New[string](), runs: map[string]types.UID{}, broken: sets.New[string](),
 		bridge: fmt.Sprint("198.51.100.", i+1), fenced: sets.New[string](), quick: w.quickKubelets,
-		mounts: map[string]*mount{}, awaitsStorage: sets.New[string](),
+		mounts: map[string]*mount{}, awaitsStorage: sets.New[string](), failedProbes: sets.New[types.UID](),
 	}
 	m.labels, m.providerID = w.roles.labelsOf(m.name), cmp.Or(w.platform, "test")+"://"+m.name
 	w.machines = append(w.machines, m)

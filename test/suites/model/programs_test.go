@@ -53,6 +53,7 @@ func setCrashed(pod *v1.Pod) {
 // runContainers reports the state of a pod that has started.
 func (w *world) runContainers(m *machine, pod *v1.Pod) {
 	w.restoreReady(pod)
+	w.passProbes(m, pod)
 	w.probePeers(pod.Name)
 	if !w.nodeMonitor {
 		w.reportVolumeHealth(m, pod)

@@ -144,6 +144,14 @@ func (w *world) addDiskUser(name, node string) {
 	w.workloads = append(w.workloads, w.addReplicaSet(name, node, name))
 }
 
+// addFileUser adds a Deployment of one pod with a ReadWriteOnce claim on an NFS share. No attachment keeps Kubernetes
+// from starting a second pod on it. The name must not begin with "db-".
+func (w *world) addFileUser(name, node string) {
+	w.addClaim(name, filesDriver, v1.ReadWriteOnce)
+	fakeapi.Edit(w.api, "", name, func(pv *v1.PersistentVolume) { pv.Spec.CSI.FSType = "nfs" })
+	w.workloads = append(w.workloads, w.addReplicaSet(name, node, name))
+}
+
 // addReplicaSet adds a ReplicaSet with its pod, and returns the template for that pod's successors.
 func (w *world) addReplicaSet(name, node, claim string) *v1.Pod {
 	template := newPodWithClaim(name, node, "ReplicaSet", claim)
