@@ -167,16 +167,38 @@ func TestOnlyWhatNeedsAPersonIsCritical(t *testing.T) {
 func TestPageNamesTheNamespaceAndItsCommand(t *testing.T) {
 	const name = "HASidecarPodDown"
 	rules, alerts := alertsOf(t, cluster()...)
+
 	var tests []any
-	for _, tc := range []struct{ namespace, where, flag string }{{"shop", "namespace shop", "-n shop"}, {"_other", "a further namespace", "-A"}} {
-		labels := map[string]string{"pod_namespace": tc.namespace, "reason": "NoFence"}
-		maps.Copy(labels, alerts[name].Labels)
-		page := map[string]any{"exp_labels": labels, "exp_annotations": map[string]string{
-			"summary":     "A pod is down in " + tc.where + ", for the reason NoFence.",
-			"description": "Pods that need you: 2. To see each with its cause and what to do, run: kubectl ha-sidecar status " + tc.flag,
+	for _, tc := range []struct {
+		series, labels map[string]string
+		summary, flag  string
+	}{
+		{
+			series:  map[string]string{`ha_sidecar_paging_pods{pod_namespace="shop", reason="NoFence"}`: "2 2"},
+			labels:  map[string]string{"pod_namespace": "shop", "reason": "NoFence"},
+			summary: "A pod is down in namespace shop, for the reason NoFence.", flag: "-n shop",
+		},
+		{
+			series:  map[string]string{`ha_sidecar_paging_pods{pod_namespace="_other", reason="NoFence"}`: "2 2"},
+			labels:  map[string]string{"pod_namespace": "_other", "reason": "NoFence"},
+			summary: "A pod is down in a further namespace, for the reason NoFence.", flag: "-A",
+		},
+		// The image of an earlier release names no namespace.
+		{
+			series:  map[string]string{`ha_sidecar_pods_down{pod="a", blocked="true", reason="NoFence"}`: "2 2", `ha_sidecar_stateful_pods{pod="a"}`: "9 9"},
+			labels:  map[string]string{},
+			summary: "A pod is down, and its move is blocked.", flag: "-A",
+		},
+	} {
+		maps.Copy(tc.labels, alerts[name].Labels)
+		page := map[string]any{"exp_labels": tc.labels, "exp_annotations": map[string]string{
+			"summary": tc.summary,
+			"description": "Pods that are down: 2. Either ha-sidecar will not move them as things stand, or they have been down for at least 5 minutes. " +
+				"To see each with its cause and what to do, run: kubectl ha-sidecar status " + tc.flag,
 			"runbook_url": alerts[name].Annotations["runbook_url"],
 		}}
-		test := scenario{Name: tc.namespace}.forPromtool(map[string]string{`ha_sidecar_paging_pods{pod_namespace="` + tc.namespace + `", reason="NoFence"}`: "2 2"})
+
+		test := scenario{Name: tc.summary}.forPromtool(tc.series)
 		test["alert_rule_test"] = []any{map[string]any{"eval_time": "1m", "alertname": name, "exp_alerts": []any{page}}}
 		tests = append(tests, test)
 	}
@@ -191,7 +213,7 @@ func TestEachAlertFiresWithTheLabelsThatItsTextUses(t *testing.T) {
 		for _, s := range group.Scenarios {
 			for _, alert := range slices.Concat(slices.Collect(maps.Values(s.Firing))...) {
 				name, labels, _ := strings.Cut(alert, "{")
-				fired[name] = labels
+				fired[name] += labels
 			}
 		}
 	}

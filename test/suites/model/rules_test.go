@@ -85,14 +85,25 @@ var (
 	absentShape     = regexp.MustCompile(`^absent\((.+)\)$`)
 	maxShape        = regexp.MustCompile(`^max(?: by \(([\w, ]+)\) )?\((.+)\)$`)
 	overTimeShape   = regexp.MustCompile(`^max_over_time\((.+)\[(\d+[smh])\]\)$`)
+	orOperator      = regexp.MustCompile(` or `)
+	// filterOperator binds more tightly than orOperator.
+	filterOperator = regexp.MustCompile(` (and|unless) (on \(([\w, ]*)\) )?`)
 )
 
 // parseQuery returns nil for an expression of a shape that it does not know.
 func parseQuery(expr string) query {
 	expr = strings.TrimSpace(expr)
-	if left, right, found := strings.Cut(expr, " and "); found && parseQuery(left) != nil && parseQuery(right) != nil {
-		return parseQuery(left).and(parseQuery(right))
+	if left, right, m := parseOperands(expr, orOperator); m != nil {
+		return left.or(right)
 	}
+	if left, right, m := parseOperands(expr, filterOperator); m != nil {
+		key := func(series string) string { return series }
+		if m[2] != "" {
+			key = keepLabels(m[3])
+		}
+		return left.filter(right, key, m[1] == "and")
+	}
+
 	if m := comparisonShape.FindStringSubmatch(expr); m != nil && parseQuery(m[1]) != nil {
 		return parseQuery(m[1]).compare(m[2], must(strconv.ParseFloat(m[3], 64)))
 	}
@@ -100,7 +111,7 @@ func parseQuery(expr string) query {
 		return parseQuery(m[1]).absent()
 	}
 	if m := maxShape.FindStringSubmatch(expr); m != nil && parseQuery(m[2]) != nil {
-		return parseQuery(m[2]).maxBy(strings.Fields(strings.ReplaceAll(m[1], ",", " ")))
+		return parseQuery(m[2]).maxBy(keepLabels(m[1]))
 	}
 	if m := overTimeShape.FindStringSubmatch(expr); m != nil && parseQuery(m[1]) != nil {
 		return parseQuery(m[1]).maxOverTime(must(time.ParseDuration(m[2])))
@@ -114,6 +125,35 @@ func parseQuery(expr string) query {
 		q = q.match(matcher[1], matcher[2], matcher[3])
 	}
 	return q
+}
+
+// parseOperands splits expr at the last match of operator that has a query on each side, because PromQL groups from the
+// left. It also returns the submatches of the operator, which are nil if there is no such match.
+func parseOperands(expr string, operator *regexp.Regexp) (left, right query, submatches []string) {
+	for _, at := range slices.Backward(operator.FindAllStringIndex(expr, -1)) {
+		before, after := expr[:at[0]], expr[at[1]:]
+		if strings.Count(before, "(") != strings.Count(before, ")") {
+			continue
+		}
+
+		left, right = parseQuery(before), parseQuery(after)
+		if left != nil && right != nil {
+			return left, right, operator.FindStringSubmatch(expr[at[0]:at[1]])
+		}
+	}
+	return nil, nil, nil
+}
+
+// keepLabels returns a function that reduces a series to the labels in a list such as "pod, reason".
+func keepLabels(list string) func(series string) string {
+	names := strings.Fields(strings.ReplaceAll(list, ",", " "))
+	return func(series string) string {
+		var pairs []string
+		for _, name := range names {
+			pairs = append(pairs, fmt.Sprintf("%s=%q", name, labelValue(series, name)))
+		}
+		return strings.Join(pairs, ",")
+	}
 }
 
 func labelValue(series, name string) string {
@@ -145,10 +185,30 @@ func (q query) compare(operator string, bound float64) query {
 	return q.without(func(_ string, value float64) bool { return value != bound })
 }
 
-func (q query) and(other query) query {
+func (q query) or(other query) query {
 	return func(all []scraped) vector {
-		right := other(all)
-		return q.without(func(series string, _ float64) bool { _, found := right[series]; return !found })(all)
+		v := vector{}
+		maps.Copy(v, other(all))
+		maps.Copy(v, q(all))
+		return v
+	}
+}
+
+// filter is PromQL's "and" if keepMatches is true, and otherwise its "unless". Two series match if their keys are equal.
+func (q query) filter(other query, key func(series string) string, keepMatches bool) query {
+	return func(all []scraped) vector {
+		v := maps.Clone(q(all))
+		if len(v) == 0 {
+			return nil
+		}
+
+		matches := map[string]bool{}
+		for series := range other(all) {
+			matches[key(series)] = true
+		}
+
+		maps.DeleteFunc(v, func(series string, _ float64) bool { return matches[key(series)] != keepMatches })
+		return v
 	}
 }
 
@@ -162,15 +222,11 @@ func (q query) absent() query {
 }
 
 // maxBy relies on values that are not negative, as maxOverTime does.
-func (q query) maxBy(labels []string) query {
+func (q query) maxBy(key func(series string) string) query {
 	return func(all []scraped) vector {
 		v := vector{}
 		for series, value := range q(all) {
-			var pairs []string
-			for _, name := range labels {
-				pairs = append(pairs, fmt.Sprintf("%s=%q", name, labelValue(series, name)))
-			}
-			group := strings.Join(pairs, ",")
+			group := key(series)
 			v[group] = max(v[group], value)
 		}
 		return v
@@ -251,7 +307,14 @@ func TestModelEvaluatesCriticalRules(t *testing.T) {
 		{`ha_sidecar_a{job="$job", r!~"xy|z"} > 0`, "", "11", ".."},
 		{`max by (pod) (ha_sidecar_a{job="$job"} == 0 and ha_sidecar_b{job="$job"} == 1)`, "", "10", ".F"},
 		{`sum(ha_sidecar_a{job="$job"}) > 0`, "", "", ""},
-		{`max(ha_sidecar_a{job="$job"}) or max(ha_sidecar_b{job="$job"})`, "", "", ""},
+		{`ha_sidecar_a{job="$job"} == 1 or ha_sidecar_a{job="$job"} == 2`, "", "0123", ".FF."},
+		{`ha_sidecar_b{job="$job"} unless ha_sidecar_a{job="$job"} > 0`, "", "01", "F."},
+		{`ha_sidecar_a{job="$job"} > 0 and max(ha_sidecar_b{job="$job"})`, "", "01", ".."},
+		{`ha_sidecar_a{job="$job"} > 0 and on () max(ha_sidecar_b{job="$job"})`, "", "01", ".F"},
+		{`ha_sidecar_a{job="$job"} > 0 unless on (r) max(ha_sidecar_b{job="$job"})`, "", "01", ".F"},
+		{`ha_sidecar_b{job="$job"} unless ha_sidecar_a{job="$job"} == 1 and ha_sidecar_a{job="$job"} > 0`, "", "012", "..F"},
+		{`ha_sidecar_a{job="$job"} == 1 or ha_sidecar_a{job="$job"} > 0 and ha_sidecar_a{job="$job"} > 2`, "", "123", "F.F"},
+		{`ha_sidecar_a{job="$job"} and ignoring (r) ha_sidecar_b{job="$job"}`, "", "", ""},
 	} {
 		rules, err := parseCriticalRules(fmt.Appendf(nil, "groups: [{rules: [{expr: %q, for: %q, labels: {severity: critical}}]}]", tc.expr, tc.pending))
 		var job prometheusJob
@@ -263,6 +326,20 @@ func TestModelEvaluatesCriticalRules(t *testing.T) {
 		}
 		if string(got) != tc.want || (err != nil) != (tc.want == "") {
 			t.Errorf("%s fires as %q with the error %v, want %q", tc.expr, got, err, tc.want)
+		}
+	}
+}
+
+func TestOnlyAnEarlierImagePagesForABlockedPod(t *testing.T) {
+	const (
+		beforeSurvey = "ha_sidecar_acting 1\nha_sidecar_pods_down{blocked=\"true\",reason=\"NoFence\"} 1\n"
+		earlier      = beforeSurvey + "ha_sidecar_stateful_pods 1\n"
+		current      = earlier + "ha_sidecar_protected_pods{failure=\"DeadNode\"} 0\n"
+	)
+	for page, want := range map[string][]string{beforeSurvey: nil, earlier: {"HASidecarPodDown{}"}, current: nil} {
+		var job prometheusJob
+		if firing, _ := job.evaluate(criticalRules(), time.Unix(0, 0), page); !slices.Equal(firing, want) {
+			t.Errorf("%v fire, want %v, for the metrics\n%s", firing, want, page)
 		}
 	}
 }

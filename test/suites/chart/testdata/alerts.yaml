@@ -14,6 +14,8 @@
     ha_sidecar_failover_breaker_open{pod="a"}: "0x150"
     ha_sidecar_failover_breaker_open{pod="b"}: "0x150"
     ha_sidecar_held_nodes{pod="a"}: "0x150"
+    ha_sidecar_stateful_pods{pod="a"}: 9x150
+    ha_sidecar_protected_pods{pod="a", failure="DeadNode"}: "0x150"
     ha_sidecar_health_unmonitored_nodes{pod="a"}: "0x150"
     ha_sidecar_health_unmonitored_nodes{pod="b"}: "0x150"
     ha_sidecar_health_panics_total{pod="a"}: "0x150"
@@ -231,6 +233,54 @@
         ha_sidecar_power_config_invalid{pod="a"}: 1x40
         ha_sidecar_setup_problems{pod="a", code="UnknownDriver"}: 1x40
       firing: {25m: [], 35m: ['HASidecarSetupProblem{code="PowerConfigInvalid"}', 'HASidecarSetupProblem{code="UnknownDriver"}']}
+
+# An earlier image exports ha_sidecar_stateful_pods without ha_sidecar_protected_pods, and no ha_sidecar_paging_pods.
+# Every image exports ha_sidecar_pods_down before its first survey, and the stateful pods only after it.
+- name: images of two releases
+  cluster: true
+  series:
+    ha_sidecar_acting{pod="any"}: 1x20
+    # Another release has a current image.
+    ha_sidecar_stateful_pods{job="csi-example/other", pod="old"}: 9x20
+    ha_sidecar_protected_pods{job="csi-example/other", pod="old", failure="DeadNode"}: 9x20
+  scenarios:
+    - name: an earlier image pages once a move is blocked
+      series:
+        ha_sidecar_stateful_pods{pod="old"}: 9x20
+        ha_sidecar_pods_down{pod="old", blocked="false", reason="Fencing"}: 1x3 stale
+        ha_sidecar_pods_down{pod="old", blocked="true", reason="PowerOff"}: _x4 1x5 stale
+      firing: {3m: [], 4m: [HASidecarPodDown], 9m: [HASidecarPodDown], 13m: []}
+    - name: the page of an earlier image outlasts its leader
+      series:
+        ha_sidecar_stateful_pods{pod="old"}: 9x4 stale
+        ha_sidecar_pods_down{pod="old", blocked="true", reason="NoFence"}: 1x4 stale
+        ha_sidecar_stateful_pods{pod="old2"}: _x6 9x9
+        ha_sidecar_pods_down{pod="old2", blocked="true", reason="NoFence"}: _x5 1x10
+      firing: {4m: [HASidecarPodDown], 5m: [HASidecarPodDown], 6m: [HASidecarPodDown], 9m: [HASidecarPodDown]}
+    - name: a current image does not page for a blocked pod, even while its next leader has no survey
+      series:
+        ha_sidecar_stateful_pods{pod="new"}: 9x4 stale
+        ha_sidecar_protected_pods{pod="new", failure="DeadNode"}: 0x4 stale
+        ha_sidecar_pods_down{pod="new", blocked="true", reason="Maintenance"}: 1x4 stale
+        ha_sidecar_stateful_pods{pod="new2"}: _x9 9x9
+        ha_sidecar_protected_pods{pod="new2", failure="DeadNode"}: _x9 0x9
+        ha_sidecar_pods_down{pod="new2", blocked="true", reason="Maintenance"}: _x5 1x13
+      firing: {0m: [], 4m: [], 5m: [], 6m: [], 7m: [], 8m: [], 9m: [], 12m: []}
+    - name: after an upgrade, the current image is not taken for the earlier one
+      series:
+        ha_sidecar_stateful_pods{pod="old"}: 9x4 stale
+        ha_sidecar_stateful_pods{pod="new"}: _x7 9x9
+        ha_sidecar_protected_pods{pod="new", failure="DeadNode"}: _x7 0x9
+        ha_sidecar_pods_down{pod="new", blocked="true", reason="NoFence"}: _x5 1x11
+        ha_sidecar_paging_pods{pod="new", pod_namespace="shop", reason="NoFence"}: _x8 1x8
+      firing: {5m: [], 6m: [], 7m: [], 8m: ['HASidecarPodDown{pod_namespace="shop", reason="NoFence"}']}
+    - name: after a rollback, the earlier image pages at once
+      series:
+        ha_sidecar_stateful_pods{pod="new"}: 9x4 stale
+        ha_sidecar_protected_pods{pod="new", failure="DeadNode"}: 9x4 stale
+        ha_sidecar_stateful_pods{pod="old"}: _x5 9x9
+        ha_sidecar_pods_down{pod="old", blocked="true", reason="NoFence"}: _x5 1x9
+      firing: {4m: [], 5m: [HASidecarPodDown]}
 
 - name: one provisioner per node
   values: [provisioner.nodeDeployment.enabled=true]
