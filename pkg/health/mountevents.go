@@ -9,6 +9,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -27,9 +28,8 @@ const (
 
 // Kubernetes shows the cause of a failed mount only in the event's message.
 var (
-	missingObject = regexp.MustCompile(`(?i)(secret|configmap)s? "[^"]*" not found`)
-	stillAtWork   = regexp.MustCompile(`code = (DeadlineExceeded|Canceled|Aborted)|context deadline exceeded`)
-	noPlugin      = regexp.MustCompile(`not found in the list of registered CSI drivers|code = Unavailable desc = connection error`)
+	stillAtWork = regexp.MustCompile(`code = (DeadlineExceeded|Canceled|Aborted)|context deadline exceeded`)
+	noPlugin    = regexp.MustCompile(`not found in the list of registered CSI drivers|code = Unavailable desc = connection error`)
 )
 
 // reasonsAfterMount are those of the events that the kubelet sends only once a pod has all its volumes.
@@ -98,5 +98,5 @@ func lastMountedAt(events []v1.Event) (at time.Time) {
 // does not count, because it is missing on every node.
 func isMountError(e *v1.Event) bool {
 	failed := e.Reason == reasonFailedMount || e.Reason == reasonFailedMap
-	return failed && strings.Contains(e.Message, " failed for volume ") && !missingObject.MatchString(e.Message)
+	return failed && strings.Contains(e.Message, " failed for volume ") && !kube.NamesMissingObject(e.Message)
 }

@@ -131,7 +131,9 @@ func trimPod(pod *v1.Pod) {
 		return c.Type == v1.PodResizePending || c.Type == v1.PodResizeInProgress
 	})
 	pod.Status.Conditions = without(pod.Status.Conditions, func(c v1.PodCondition) bool { return isUnread(c, pod) })
-	if !resized {
+	// The containers of a stateful pod that is not Ready show whether its node or its program is at fault.
+	isDown := len(ClaimNames(pod)) > 0 && ConditionOf(pod, v1.PodReady).Status == v1.ConditionFalse
+	if !resized && !isDown {
 		pod.Status.InitContainerStatuses = nil
 	}
 	pod.Status.EphemeralContainerStatuses, pod.Status.StartTime = nil, nil
@@ -141,6 +143,9 @@ func trimPod(pod *v1.Pod) {
 			trimmed := v1.ContainerStatus{Name: s.Name, State: s.State, Started: s.Started, Ready: s.Ready}
 			if s.State.Running != nil {
 				trimmed.State.Running = &v1.ContainerStateRunning{} // without its time all pods can share it
+			}
+			if isDown {
+				trimmed.LastTerminationState = s.LastTerminationState
 			}
 			if resized {
 				trimmed.AllocatedResources, trimmed.Resources = s.AllocatedResources, s.Resources

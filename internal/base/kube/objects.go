@@ -3,6 +3,7 @@
 package kube
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -81,6 +82,12 @@ func ConditionOf(pod *v1.Pod, kind v1.PodConditionType) v1.PodCondition {
 func Unschedulable(pod *v1.Pod) bool {
 	return pod.Spec.NodeName == "" && ConditionOf(pod, v1.PodScheduled).Reason == v1.PodReasonUnschedulable
 }
+
+var missingObject = regexp.MustCompile(`(?i)(secret|configmap)s? "[^"]*" not found|references non-existent (secret|config) key`)
+
+// NamesMissingObject reports whether a kubelet's message is about a Secret or a ConfigMap that does not exist, or lacks
+// a key. Kubernetes has no code for that.
+func NamesMissingObject(message string) bool { return missingObject.MatchString(message) }
 
 // IsMirror reports whether a pod mirrors a static pod. Deleting it stops no container.
 func IsMirror(pod *v1.Pod) bool {

@@ -114,15 +114,15 @@ func fillCaches(ctx context.Context, client kubernetes.Interface, caches informe
 		into     cached
 		without  string
 	}{
-		{"nodes", pages(client.CoreV1().Nodes().List), core.Nodes(), "the platform is unknown, the power file has no entries" + noDependencies},
-		{"storageclasses", pages(client.StorageV1().StorageClasses().List), storage.StorageClasses(), "no storage fence is proposed"},
-		{"csidrivers", pages(client.StorageV1().CSIDrivers().List), storage.CSIDrivers(), "drivers are judged by their names alone"},
-		{"csinodes", pages(client.StorageV1().CSINodes().List), storage.CSINodes(), "only provider IDs show the platform"},
-		{"namespaces", pages(client.CoreV1().Namespaces().List), core.Namespaces(), "the namespace to install in may exist already"},
-		{"pods", pages(client.CoreV1().Pods("").List), core.Pods(), noPods + noDependencies},
-		{"persistentvolumeclaims", pages(client.CoreV1().PersistentVolumeClaims("").List), core.PersistentVolumeClaims(), noPods},
-		{"persistentvolumes", pages(client.CoreV1().PersistentVolumes().List), core.PersistentVolumes(), noPods},
-		{"poddisruptionbudgets", pages(client.PolicyV1().PodDisruptionBudgets("").List), caches.Policy().V1().PodDisruptionBudgets(), "the pods that a budget keeps are not listed"},
+		{"nodes", kube.Pages(client.CoreV1().Nodes().List), core.Nodes(), "the platform is unknown, the power file has no entries" + noDependencies},
+		{"storageclasses", kube.Pages(client.StorageV1().StorageClasses().List), storage.StorageClasses(), "no storage fence is proposed"},
+		{"csidrivers", kube.Pages(client.StorageV1().CSIDrivers().List), storage.CSIDrivers(), "drivers are judged by their names alone"},
+		{"csinodes", kube.Pages(client.StorageV1().CSINodes().List), storage.CSINodes(), "only provider IDs show the platform"},
+		{"namespaces", kube.Pages(client.CoreV1().Namespaces().List), core.Namespaces(), "the namespace to install in may exist already"},
+		{"pods", kube.Pages(client.CoreV1().Pods("").List), core.Pods(), noPods + noDependencies},
+		{"persistentvolumeclaims", kube.Pages(client.CoreV1().PersistentVolumeClaims("").List), core.PersistentVolumeClaims(), noPods},
+		{"persistentvolumes", kube.Pages(client.CoreV1().PersistentVolumes().List), core.PersistentVolumes(), noPods},
+		{"poddisruptionbudgets", kube.Pages(client.PolicyV1().PodDisruptionBudgets("").List), caches.Policy().V1().PodDisruptionBudgets(), "the pods that a budget keeps are not listed"},
 		{"leases", elections, caches.Coordination().V1().Leases(), "an ha-sidecar that runs already is not noticed" + noDependencies},
 	} {
 		store := r.into.Informer().GetStore()
@@ -140,10 +140,6 @@ func fillCaches(ctx context.Context, client kubernetes.Interface, caches informe
 		}
 	}
 	return forbidden, nil
-}
-
-func pages[L runtime.Object](list func(context.Context, metav1.ListOptions) (L, error)) pager.ListPageFunc {
-	return func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return list(ctx, o) }
 }
 
 func byKey[T any](from cached) map[string]*T {
