@@ -148,7 +148,7 @@ func (hac *HAController) describe(p *progress) (m move.Progress, underWay bool) 
 	switch {
 	case reason != "" && err != nil:
 		m.Why.Note = quoteDenial(err)
-	case err != nil:
+	case err != nil && !apierrors.IsConflict(err): // A conflict only shows that the cache was behind, and the step is repeated.
 		m.Message = err.Error()
 	}
 	return m, s.step != ""
