@@ -32,7 +32,7 @@ func Decide(s Snapshot, now time.Time) Decision {
 func (p plan) decision() Decision {
 	breaker := p.memory.Breaker
 	d := Decision{
-		Brake: Brake{Breaker: breaker, State: breaker.State(), Failing: p.domain.Failing, Carriers: p.domain.Nodes, Limit: p.domain.Limit},
+		Brake: Brake{Breaker: breaker, State: breaker.State(), Failing: p.domain.Failing, Excluded: p.domain.Excluded, Carriers: p.domain.Nodes, Limit: p.domain.Limit},
 		Look:  p.due, Memory: p.memory,
 	}
 	d.Brake.Drivers = slices.Sorted(maps.Keys(p.memory.Breakers))

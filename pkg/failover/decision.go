@@ -28,6 +28,8 @@ type Brake struct {
 	Drivers []string `json:"drivers,omitempty"`
 	// Failing has the names of the failing nodes.
 	Failing []string `json:"failing,omitempty"`
+	// Excluded has those that have failed earlier, and count neither as failing nor as carriers.
+	Excluded []string `json:"excluded,omitempty"`
 	// Carriers is the number of nodes with the driver.
 	Carriers int `json:"carriers"`
 	// Limit is how many may fail; -1 when the breaker is switched off.

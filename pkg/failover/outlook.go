@@ -6,35 +6,25 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // addOutlooks finds what lies behind the first obstacle of each move that has not begun. Only status reads the results.
 func addOutlooks(s situation, volumes []volumePlan) {
-	hasTrial := slices.ContainsFunc(volumes, volumePlan.mayEndMassFailure)
 	for i, vol := range volumes {
 		if vol.move != nil && vol.leads() && !vol.move.isAllowed() {
-			volumes[i].outlook = outlookOf(s, vol.move, hasTrial)
+			volumes[i].outlook.NextObstacle = nextObstacleOf(s, vol.move)
 		}
 	}
 }
 
-func outlookOf(s situation, m *plannedMove, hasTrial bool) move.Outlook {
-	why := m.findings.Primary().Reason
-	var o move.Outlook
+func nextObstacleOf(s situation, m *plannedMove) move.Finding {
 	switch {
 	case fitsOnlyFailedNode(s, m):
-		o.NextObstacle = move.Finding{Reason: move.Reason(CodeNowhereToGo)}
+		return move.Finding{Reason: move.Reason(CodeNowhereToGo)}
 	case isLiftedByUser(m.findings.Primary()):
-		o.NextObstacle = obstacleAfterPause(s, m)
-	case why == move.HoldLimit:
-		o.EndsByItself = hasExpiringHold(s)
-	case why == move.NoPowerFence && m.node.fences[0].Obstacles[m.node.name] == budget.AwaitsReturns:
-		o.EndsByItself = true
-	case why == move.NoPowerFence, why == move.BreakerOpen:
-		o.EndsByItself = hasTrial && m.node.needsMachineOff() && !s.limiter.CheckMassFailure(m.request).Allow()
+		return obstacleAfterPause(s, m)
 	}
-	return o
+	return move.Finding{}
 }
 
 // fitsOnlyFailedNode reports whether the pods of a move would stay Pending after it, with no autoscaler to help.
@@ -66,16 +56,4 @@ func obstacleAfterPause(s situation, m *plannedMove) move.Finding {
 		return obstacleAfterPause(s, byPower)
 	}
 	return resumed.findings.Primary()
-}
-
-// hasExpiringHold reports whether a node is held only for failures that have ended, so that a timer will release it.
-func hasExpiringHold(s situation) bool {
-	stillFails := func(key volume.Key) bool { return s.failureOf(key).isCurrent() }
-	return slices.ContainsFunc(s.releasable, func(node string) bool { return !slices.ContainsFunc(heldVolumes(s.clusterView, node), stillFails) })
-}
-
-// mayEndMassFailure reports whether a volume is about to move with a storage fence, at least as a trial. The power
-// fence makes no trial, so its pods wait for such moves.
-func (vol volumePlan) mayEndMassFailure() bool {
-	return vol.move != nil && !vol.move.node.needsMachineOff() && vol.findings.Effect() != move.Refuses
 }

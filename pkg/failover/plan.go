@@ -31,6 +31,8 @@ type plan struct {
 	volumes     []volumePlan
 	domain      budget.Domain
 	massFailure bool
+	// failingStorage is that of move.Troubles.
+	failingStorage map[string]move.Finding
 	// uncounted has the nodes that the limit on failing nodes leaves out, and in which way.
 	uncounted map[string]counting
 	memory    Memory
@@ -84,7 +86,7 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	maps.Copy(p.mountTries, s.Memory.MountTries)
 	p.cleared.Insert(findCleared(c, succeeded)...).Insert(releaseForPendingPods(p.situation)...)
 
-	result := plan{nodes: p.nodes, domain: b.Domain(), massFailure: b.IsMassFailure(), uncounted: c.uncounted}
+	result := plan{nodes: p.nodes, domain: b.Domain(), massFailure: b.IsMassFailure(), failingStorage: b.FailingStorage(), uncounted: c.uncounted}
 	for _, key := range p.inOrder(slices.Collect(maps.Keys(c.verdicts))) {
 		if vol, unhealthy := p.planVolume(c.verdicts[key]); unhealthy {
 			result.volumes = append(result.volumes, vol)

@@ -12,7 +12,7 @@ import (
 // Breaker returns the state of the circuit breaker in the last decision.
 func (c *Controller) Breaker() status.Breaker {
 	b := c.Decisions().Brake
-	return status.Breaker{State: string(b.State), Drivers: b.Drivers, Failing: b.Failing, Nodes: b.Carriers, Limit: b.Limit, Until: b.Until}
+	return status.Breaker{State: string(b.State), Drivers: b.Drivers, Failing: b.Failing, Excluded: b.Excluded, Nodes: b.Carriers, Limit: b.Limit, Until: b.Until}
 }
 
 // Decisions returns the last decision, for display.

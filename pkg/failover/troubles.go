@@ -44,7 +44,7 @@ func (c *Controller) troublesOf(p plan) move.Troubles {
 			byNode[name] = c.troubleOf(p, n)
 		}
 	}
-	return move.Troubles{ByNode: byNode, MassFailure: p.massFailure}
+	return move.Troubles{ByNode: byNode, MassFailure: p.massFailure, FailingStorage: p.failingStorage}
 }
 
 func (c *Controller) troubleOf(p plan, n *nodePlan) move.Trouble {

@@ -78,6 +78,8 @@ type PastMove struct {
 	// Failed is when the failure began, and Recovered when the successor was as well as that. Either may be unknown.
 	Failed    time.Time `json:"failed,omitzero"`
 	Recovered time.Time `json:"recovered,omitzero"`
+	// Unwanted is true if no successor was wanted, as after a scale-down. Recovered then equals Ended.
+	Unwanted bool `json:"unwanted,omitempty"`
 	// Confirmed, Fenced, Recreated and Attached lie between those two. Each may be unknown, and an eviction has no fence.
 	Confirmed time.Time `json:"confirmed,omitzero"`
 	Fenced    time.Time `json:"fenced,omitzero"`

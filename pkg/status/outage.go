@@ -15,19 +15,20 @@ type Outage struct {
 	Failure Failure   `json:"failure"`
 	Since   time.Time `json:"since"`
 	Step    Step      `json:"step"`
-	// Blocked is true if the move is refused, keeps failing, or has waited past its deadline. The outage then has a Remedy.
+	// Blocked is true if the move is refused, keeps failing, or has waited past its deadline, or if the outage pages.
+	// The outage then has a Remedy.
 	Blocked bool `json:"blocked,omitempty"`
-	// Pages is true if the outage fires the critical alert: something has failed, and the outage will not end without a
-	// person or has lasted for 10 minutes. Such an outage is always Blocked.
+	// Pages is true if the outage fires the critical alert: after 90 s if the pod is not going to be moved as things
+	// stand, and otherwise after 5 minutes. Announced maintenance makes both 10 minutes.
 	Pages bool `json:"pages,omitempty"`
 	// Reason is the code of what the step waits for. Message explains it.
 	Reason    string `json:"reason,omitempty"`
 	Message   string `json:"message,omitempty"`
 	LastError string `json:"lastError,omitempty"`
-	// Next is what is expected by NextBy. It is empty if the outage is not known to end by itself.
+	// Next is what is expected next, or empty if nothing is. NextBy is zero unless the time of that is known.
 	Next   string    `json:"next,omitempty"`
 	NextBy time.Time `json:"nextBy,omitzero"`
-	// Remedy is the way out of a blocked outage, or past a limit or a denied eviction. Command is its one command, if there is one.
+	// Remedy is the way out of a blocked outage. Command is its one command, if there is one.
 	Remedy  string `json:"remedy,omitempty"`
 	Command string `json:"command,omitempty"`
 }

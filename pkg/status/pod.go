@@ -60,6 +60,10 @@ type Outcome struct {
 	Observed bool `json:"observed,omitempty"`
 	// Unproven is true if the move relies on a fence that has not passed its test.
 	Unproven bool `json:"unproven,omitempty"`
+	// Replaced is true if ha-sidecar would leave the pod alone, and Kubernetes would start a successor without a fence.
+	Replaced bool `json:"replaced,omitempty"`
+	// SecondWriter is true if the pod and that successor could then both write a volume that is meant for one node.
+	SecondWriter bool `json:"secondWriter,omitempty"`
 }
 
 // Protected reports whether the pod is moved safely, and without a person.

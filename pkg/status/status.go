@@ -79,6 +79,8 @@ type Breaker struct {
 	// Drivers are those whose moves it stops, in ha-sidecar cluster.
 	Drivers []string `json:"drivers,omitempty"`
 	Failing []string `json:"failing,omitempty"`
+	// Excluded are further nodes that have failed earlier. They are neither among Failing nor among Nodes.
+	Excluded []string `json:"excluded,omitempty"`
 	// Nodes is the number of nodes with the driver.
 	Nodes int `json:"nodes"`
 	// Limit is how many nodes may fail; -1 for any number.

@@ -235,6 +235,31 @@ func (b *Budget) describeMassFailure(driver string) string {
 		text.Time(b.ledger.Breakers[driver].Since), d.Nodes, len(d.Failing), text.Names(d.Failing), d.Limit, b.limits.MaxFailingNodes.String()) + d.describeSilent()
 }
 
+// FailingStorage describes each circuit breaker that is not closed while volumes of its driver are lost. One finding
+// explains all pods of the driver that are down, whether they wait or are being moved as a trial.
+func (b *Budget) FailingStorage() map[string]move.Finding {
+	byDriver := map[string]move.Finding{}
+	for driver, breaker := range b.ledger.Breakers {
+		lost := b.seen.Lost[driver]
+		if len(lost) == 0 {
+			continue
+		}
+
+		f := move.Finding{
+			Reason: move.BreakerHalfOpen,
+			Detail: fmt.Sprintf("volumes of driver %s have failed on too many nodes at once, and still fail on %s. "+
+				"Pods are moved only as trials, and the others follow if a trial runs", driver, text.Names(lost)),
+			Remedy: "check the storage system, and the network between it and the nodes",
+		}
+		if breaker.State() == Open {
+			f.Reason = move.BreakerOpen
+			f.Until = breaker.Until
+		}
+		byDriver[driver] = f
+	}
+	return byDriver
+}
+
 // Deadline is when a circuit breaker may change without a change in the cluster, or zero.
 func (b *Budget) Deadline() (at time.Time) {
 	for _, breaker := range b.ledger.Breakers {

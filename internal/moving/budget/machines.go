@@ -13,8 +13,8 @@ import (
 // ReturnWithin is how long after the others a healthy node may take to come back from a mass failure.
 const ReturnWithin = time.Minute
 
-// AwaitsReturns is the obstacle that Machines.Check returns during that time.
-const AwaitsReturns = "too many nodes failed until less than a minute ago, and it may come back like the others"
+// awaitsReturns is the obstacle that Machines.Check returns during that time.
+const awaitsReturns = "too many nodes failed until less than a minute ago, and it may come back like the others"
 
 // Machines is the limit on switching machines off. It is stricter than the circuit breaker: its domain has all
 // nodes, and it cannot be switched off. It is safe for concurrent use, because it is also the last check before a call.
@@ -39,7 +39,7 @@ func (m *Machines) Check(c Count, now time.Time) string {
 		return m.describeExcess(d)
 	}
 	if at := m.exceededAt.Load(); at != nil && now.Sub(*at) < ReturnWithin {
-		return AwaitsReturns
+		return awaitsReturns
 	}
 	return ""
 }

@@ -136,6 +136,7 @@ const (
 	AwaitingKubelet Reason = "AwaitingKubelet"
 	CannotStart     Reason = "CannotStart"
 	NodeFlaps       Reason = "NodeFlaps"
+	SecondWriter    Reason = "SecondWriter"
 )
 
 // IsChosen reports whether a pod stays because its owner wants that.

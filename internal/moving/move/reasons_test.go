@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -131,27 +132,11 @@ func renderPage() string {
 		}
 	}
 	page.WriteString(waitsHead)
-	for _, pages := range []Paging{WithLateFence, WithLateMove, AtDeadline, AfterLimit, Never} {
-		page.WriteString(renderWaits(pages))
+	for _, w := range waits {
+		after := cmp.Or(w.Deadline.SetBy, strings.Replace(w.Deadline.After.String(), "m0s", "m", 1))
+		page.WriteString(markSettings(fmt.Sprintf("| %s | %s | %s |\n", w.Reason, w.Meaning, Join("; then ", after, w.Deadline.Then))))
 	}
 	return page.String()
-}
-
-// renderWaits returns the table of the waits that have one rule for paging.
-func renderWaits(pages Paging) string {
-	title := "A wait that pages " + string(pages)
-	if pages == Never {
-		title = "A wait that never pages"
-	}
-	var table strings.Builder
-	fmt.Fprintf(&table, "\n### %s\n\n| Reason | Meaning | Deadline |\n|---|---|---|\n", title)
-	for _, w := range waits {
-		if w.Pages == pages {
-			after := cmp.Or(w.Deadline.SetBy, strings.Replace(w.Deadline.After.String(), "m0s", "m", 1))
-			table.WriteString(markSettings(fmt.Sprintf("| %s | %s | %s |\n", w.Reason, w.Meaning, Join("; then ", after, w.Deadline.Then))))
-		}
-	}
-	return table.String()
 }
 
 const waitsHead = `
@@ -160,20 +145,21 @@ const waitsHead = `
 A move, a hold or a fence goes on by itself when the cause has passed. Each wait has a deadline. If it is safe to go on at that time, the table says what happens then.
 Otherwise the wait becomes the problem WaitOverdue of [status](../operate/status.md), which has an alert. ha-sidecar never assumes that a node has stopped writing just because time has passed.
 
-The waits are grouped by when a pod that is down fires the critical alert. An earlier deadline fires it too, and so does an outage of 10 minutes.
+| Reason | Meaning | Deadline |
+|---|---|---|
 `
 
 func TestEveryRowIsComplete(t *testing.T) {
 	for _, row := range rows {
-		delays, endsByItself := row.Effect == Delays, row.Deadline.Then != ""
+		delays := row.Effect == Delays
+		keepsNoPodDown := row.Effect == Permits || slices.Contains([]Reason{"Degraded", "Suspect", "NotAttached"}, row.Reason)
+		mayLast := !keepsNoPodDown && row.Deadline.Then == ""
 		for fault, found := range map[string]bool{
-			"no effect":          row.Effect == "",
-			"no meaning":         row.Meaning == "",
-			"no rule for paging": row.Pages == "",
-			"a deadline that does not fit its effect":        delays != (row.Deadline.After > 0),
-			"a rule for paging that does not fit its effect": row.Pages != Never && delays == (row.Pages == AtOnce),
-			"no remedy, although it can page":                row.Pages != Never && !endsByItself && row.Remedy == "",
-			"a reboot that is not its Action":                strings.Contains(row.Remedy, "reboot") != (row.Action == Reboot),
+			"no effect":  row.Effect == "",
+			"no meaning": row.Meaning == "",
+			"a deadline that does not fit its effect": delays != (row.Deadline.After > 0),
+			"no remedy, although it may last":         mayLast && row.Remedy == "",
+			"a reboot that is not its Action":         strings.Contains(row.Remedy, "reboot") != (row.Action == Reboot),
 		} {
 			if found {
 				t.Errorf("the row of %s has %s", row.Reason, fault)

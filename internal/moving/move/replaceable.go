@@ -45,10 +45,14 @@ func hasLastingVolume(pod *v1.Pod) bool {
 
 // outlastsDefault reports whether a toleration keeps a pod on an unreachable node for longer than the default one.
 func outlastsDefault(t v1.Toleration) bool {
+	isLonger := t.TolerationSeconds == nil || *t.TolerationSeconds > defaultTolerationSeconds
+	return toleratesUnreachable(t) && isLonger
+}
+
+func toleratesUnreachable(t v1.Toleration) bool {
 	matchesKey := t.Key == "" || t.Key == v1.TaintNodeUnreachable
 	matchesEffect := t.Effect == "" || t.Effect == v1.TaintEffectNoExecute
-	isLonger := t.TolerationSeconds == nil || *t.TolerationSeconds > defaultTolerationSeconds
-	return matchesKey && matchesEffect && t.Value == "" && isLonger
+	return matchesKey && matchesEffect && t.Value == ""
 }
 
 // MayReplace is IsReplaceable within the operator's scope. The namespace is nil if it is not known.

@@ -3,22 +3,43 @@ package move
 import (
 	"slices"
 	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+	volumehelpers "k8s.io/component-helpers/storage/volume"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 )
+
+// anyClass stands for the StorageClass in a remedy, until NameClasses replaces it.
+const anyClass = "the volume's StorageClass"
+
+// NameClasses rewords a remedy with the StorageClasses of a pod's volumes.
+func NameClasses(remedy string, pvs []*v1.PersistentVolume) string {
+	classes := sets.New[string]()
+	for _, pv := range pvs {
+		classes.Insert(volumehelpers.GetPersistentVolumeClass(pv))
+	}
+	if classes.Delete("").Len() == 0 {
+		return remedy
+	}
+	return strings.ReplaceAll(remedy, anyClass, "StorageClass "+text.Names(sets.List(classes)))
+}
 
 // The ways out that several remedies share.
 const (
-	testFence     = "drain another node, and run kubectl ha-sidecar fence test there for the volume's StorageClass"
+	testFence     = "drain another node, and run kubectl ha-sidecar fence test there for " + anyClass
 	spareAttacher = "set up the power fence, run the driver's controller on nodes without stateful pods, or give its attacher --reconcile-sync=87600h"
-	fenceVolume   = "if the driver's detach revokes access, declare the fence detach for the StorageClass (cluster.fences in the chart) or, beside a driver, set --fence=detach (failover.fence)"
-	declareFence  = "test the storage's fence with `kubectl ha-sidecar fence test`, and declare it in cluster.fences or the StorageClass annotation ha-sidecar.io/fence; or set --power-config (cluster.power in the chart); or, beside a driver, set --fence (failover.fence)"
+	fenceVolume   = "if `kubectl ha-sidecar fence test` passes for " + anyClass + ", declare its fence in cluster.fences in the chart"
+	declareFence  = "run `kubectl ha-sidecar fence test` for " + anyClass + ", and declare the fence that passes in cluster.fences in the chart; if none does, set up the power fence (cluster.power)"
 	deletePod     = "delete the pod, since only its eviction is denied"
 	rebootNode    = "if all other nodes work, drain and reboot the node"
-	moveNow       = "to move this pod off a node that responds, cordon its node and delete the pod"
+	checkCommon   = "check what these nodes have in common, such as the storage system or the network"
 )
 
 // The parts of remedies that only help if the storage has a fence, as declareFence does.
 const (
-	setFence       = "test the storage's fence with `kubectl ha-sidecar fence test`, and set --fence (failover.fence in the chart); if the storage has none, also run ha-sidecar cluster with the power fence"
+	setFence       = "run `kubectl ha-sidecar fence test` for " + anyClass + ", and set --fence (failover.fence in the chart); if the storage has none, also run ha-sidecar cluster with the power fence"
 	orDeclareFence = ", or declare a storage fence, which needs no power-off"
 	orUseFence     = ", or use a storage fence"
 )
@@ -36,194 +57,201 @@ func WithoutStorageFence(remedy string) string { return withoutStorageFence.Repl
 // besideDriver rewords the ways out whose settings a sidecar does not have.
 var besideDriver = strings.NewReplacer(
 	declareFence, setFence,
-	fenceVolume, "if the driver's detach revokes access, set --fence=detach (failover.fence in the chart)",
+	fenceVolume, "if `kubectl ha-sidecar fence test` passes for "+anyClass+", set --fence (failover.fence in the chart)",
 )
 
 // rows has all reasons. Those that delay are in waits.go.
 var rows = slices.Concat(waits, []Row{
 	// The failure.
-	{Reason: "ConfirmedInaccessible", Effect: Permits, Pages: Never, Meaning: "the volume is confirmed to be inaccessible from the node"},
-	{Reason: "VolumeUnusable", Effect: Refuses, Pages: AtOnce, Meaning: "a volume of the pod has lost data, or is inaccessible from every node", Remedy: "check the storage system"},
-	{Reason: "InaccessibleEverywhere", Effect: Reports, Pages: AtOnce, Meaning: "the volume may be inaccessible from every node", Remedy: "a move cannot help, check the storage system"},
-	{Reason: "DataLoss", Effect: Reports, Pages: AtOnce, Meaning: "the driver reports lost data", Remedy: "a move cannot bring it back, restore from a copy"},
-	{Reason: "Degraded", Effect: Reports, Pages: Never, Meaning: "the volume works with reduced capability, and is not moved"},
-	{Reason: "Suspect", Effect: Reports, Pages: Never, Meaning: "the volume failed on the node, and is no longer monitored there"},
-	{Reason: "NotAttached", Effect: Reports, Pages: Never, Meaning: "the volume is not attached to the node, and no pod there uses it"},
-	{Reason: NotMonitored, Effect: Refuses, Pages: AtOnce, Meaning: "no node monitor checks the volumes on the pod's node, so a lost path may go unnoticed", Remedy: "run the node monitor there (nodeMonitor.enabled in the chart), unless the kubelet reports volume health; if Pod Security refuses its pods, label its namespace pod-security.kubernetes.io/enforce=privileged"},
+	{Reason: "ConfirmedInaccessible", Effect: Permits, Meaning: "the volume is confirmed to be inaccessible from the node"},
+	{Reason: "VolumeUnusable", Effect: Refuses, Meaning: "a volume of the pod has lost data, or is inaccessible from every node", Remedy: "check the storage system"},
+	{Reason: "InaccessibleEverywhere", Effect: Reports, Meaning: "the volume may be inaccessible from every node", Remedy: "a move cannot help, check the storage system"},
+	{Reason: "DataLoss", Effect: Reports, Meaning: "the driver reports lost data", Remedy: "a move cannot bring it back, restore from a copy"},
+	{Reason: "Degraded", Effect: Reports, Meaning: "the volume works with reduced capability, and is not moved"},
+	{Reason: "Suspect", Effect: Reports, Meaning: "the volume failed on the node, and is no longer monitored there"},
+	{Reason: "NotAttached", Effect: Reports, Meaning: "the volume is not attached to the node, and no pod there uses it"},
+	{Reason: NotMonitored, Effect: Refuses, Meaning: "no node monitor checks the volumes on the pod's node, so a lost path may go unnoticed", Remedy: "run the node monitor there (nodeMonitor.enabled in the chart), unless the kubelet reports volume health; if Pod Security refuses its pods, label its namespace pod-security.kubernetes.io/enforce=privileged"},
 	{
-		Reason: NotWatched, Effect: Refuses, Pages: AtOnce, EndsIfOff: true,
+		Reason: NotWatched, Effect: Refuses, EndsIfOff: true,
 		Meaning:    "no ha-sidecar watches a volume of the pod",
 		Remedy:     "repair the node; ha-sidecar does not move this pod",
 		Prevention: "if it is a CSI volume, install ha-sidecar cluster or add its driver to --drivers (cluster.drivers in the chart)",
 	},
 
 	// The operator's settings.
-	{Reason: OnlyObserving, Effect: Reports, Pages: AtOnce, EndsIfOff: true, Meaning: "the pod is down, and failover only observes", Remedy: "set --failover-mode=enforce (failover.mode in the chart)"},
-	{Reason: NoAnswer, Effect: Refuses, Pages: AtOnce, EndsIfOff: true, Meaning: "the pod's node has failed, and no ha-sidecar has answered for the pod", Remedy: "install ha-sidecar, or resolve the problems that status shows"},
-	{Reason: "ModeOff", Effect: Reports, Pages: AtOnce, Meaning: "failover is switched off", Remedy: "--failover-mode=observe (failover.mode in the chart) shows what it would do"},
-	{Reason: Paused, Effect: Refuses, Pages: AtOnce, Action: Resume, Meaning: "failover is paused for the driver or the node", Remedy: "remove annotation ha-sidecar.io/paused to resume; ha-sidecar may then fence the node"},
-	{Reason: OptedOut, Effect: Refuses, Pages: AtOnce, EndsIfOff: true, Meaning: "the pod has opted out, or the fence would cut off a pod that has", Remedy: "to allow the move, set ha-sidecar.io/failover=enabled there"},
-	{Reason: NeighbourOptedOut, Effect: Refuses, Pages: AtOnce, EndsIfOff: true, Meaning: "the fence would cut off another pod that has opted out or not opted in, or whose volume is being deleted; events call this OptedOut", Remedy: "to allow the move, set ha-sidecar.io/failover=enabled there; or, unless the two pods share a volume, annotate that pod's Namespace ha-sidecar.io/fence-veto=ignore"},
-	{Reason: NotOptedIn, Effect: Refuses, Pages: AtOnce, Meaning: "the pod has not opted in (--failover-scope=opt-in)", Remedy: "annotate its claim or its namespace ha-sidecar.io/failover=enabled"},
-	{Reason: ScopeInvalid, Effect: Refuses, Pages: AtOnce, Meaning: "ha-sidecar.io/failover has an unknown value", Remedy: "set it to enabled or disabled"},
-	{Reason: "PodNotSelected", Effect: Refuses, Pages: AtOnce, Meaning: "the pod selector does not select the pod, and its volume must not be detached while it runs", Remedy: "widen the pod selector"},
+	{Reason: OnlyObserving, Effect: Reports, EndsIfOff: true, Meaning: "the pod is down, and failover only observes", Remedy: "set --failover-mode=enforce (failover.mode in the chart)"},
+	{Reason: NoAnswer, Effect: Refuses, EndsIfOff: true, Meaning: "the pod's node has failed, and no ha-sidecar has answered for the pod", Remedy: "install ha-sidecar, or resolve the problems that status shows"},
+	{Reason: "ModeOff", Effect: Reports, Meaning: "failover is switched off", Remedy: "--failover-mode=observe (failover.mode in the chart) shows what it would do"},
+	{Reason: Paused, Effect: Refuses, Action: Resume, Meaning: "failover is paused for the driver or the node", Remedy: "remove annotation ha-sidecar.io/paused to resume; ha-sidecar may then fence the node"},
+	{Reason: OptedOut, Effect: Refuses, EndsIfOff: true, Meaning: "the pod has opted out, or the fence would cut off a pod that has", Remedy: "to allow the move, set ha-sidecar.io/failover=enabled there"},
+	{Reason: NeighbourOptedOut, Effect: Refuses, EndsIfOff: true, Meaning: "the fence would cut off another pod that has opted out or not opted in, or whose volume is being deleted; events call this OptedOut", Remedy: "to allow the move, set ha-sidecar.io/failover=enabled there; or, unless the two pods share a volume, annotate that pod's Namespace ha-sidecar.io/fence-veto=ignore"},
+	{Reason: NotOptedIn, Effect: Refuses, Meaning: "the pod has not opted in (--failover-scope=opt-in)", Remedy: "annotate its claim or its namespace ha-sidecar.io/failover=enabled"},
+	{Reason: ScopeInvalid, Effect: Refuses, Meaning: "ha-sidecar.io/failover has an unknown value", Remedy: "set it to enabled or disabled"},
+	{Reason: "PodNotSelected", Effect: Refuses, Meaning: "the pod selector does not select the pod, and its volume must not be detached while it runs", Remedy: "widen the pod selector"},
 
 	// The pod.
-	{Reason: DaemonSet, Effect: Refuses, Pages: AtOnce, Meaning: "a pod of a DaemonSet would come back on the same node", Remedy: "repair its node"},
-	{Reason: Mirror, Effect: Refuses, Pages: AtOnce, Meaning: "the pod is static, so only its node can stop it", Remedy: "repair its node"},
-	{Reason: Ownerless, Effect: Refuses, Pages: AtOnce, Meaning: "no controller would recreate the pod", Remedy: "annotate it ha-sidecar.io/allow-ownerless=true to have it deleted anyway"},
-	{Reason: "OwnerlessAllowed", Effect: Permits, Pages: Never, Meaning: "the pod has no controller, and is annotated to allow its permanent deletion"},
-	{Reason: SharedVolume, Effect: Refuses, Pages: AtOnce, EndsIfOff: true, Meaning: "the pod shares a volume that only one node may write with a pod that stays", Remedy: "see the events of that pod"},
-	{Reason: "NowhereToGo", Effect: Refuses, Pages: AtOnce, Action: AddNode, Meaning: "no other node can run the pod", Remedy: "add, uncordon or repair a node that fits the pod and reaches its volumes"},
-	{Reason: StaysPending, Effect: Refuses, Pages: AtOnce, Meaning: "the pod would be deleted, but no node can run it beside the other pods of its failed node", Remedy: "add capacity for the pods of one node"},
-	{Reason: ToleratesHold, Effect: Refuses, Pages: AtOnce, Meaning: "the pod tolerates the hold, so its successor could be scheduled to the failed node", Remedy: "limit the pod's tolerations to the keys that it needs"},
+	{Reason: DaemonSet, Effect: Refuses, Meaning: "a pod of a DaemonSet would come back on the same node", Remedy: "repair its node"},
+	{Reason: Mirror, Effect: Refuses, Meaning: "the pod is static, so only its node can stop it", Remedy: "repair its node"},
+	{Reason: Ownerless, Effect: Refuses, Meaning: "no controller would recreate the pod", Remedy: "annotate it ha-sidecar.io/allow-ownerless=true to have it deleted anyway"},
+	{Reason: "OwnerlessAllowed", Effect: Permits, Meaning: "the pod has no controller, and is annotated to allow its permanent deletion"},
+	{Reason: SharedVolume, Effect: Refuses, EndsIfOff: true, Meaning: "the pod shares a volume that only one node may write with a pod that stays", Remedy: "see the events of that pod"},
+	{Reason: "NowhereToGo", Effect: Refuses, Action: AddNode, Meaning: "no other node can run the pod", Remedy: "add, uncordon or repair a node that fits the pod and reaches its volumes"},
+	{Reason: StaysPending, Effect: Refuses, Meaning: "the pod would be deleted, but no node can run it beside the other pods of its failed node", Remedy: "add capacity for the pods of one node"},
+	{Reason: ToleratesHold, Effect: Refuses, Meaning: "the pod tolerates the hold, so its successor could be scheduled to the failed node", Remedy: "limit the pod's tolerations to the keys that it needs"},
 	{
-		Reason: RequiredPodAffinity, Effect: Refuses, Pages: AtOnce,
+		Reason: RequiredPodAffinity, Effect: Refuses,
 		Meaning:    "the pod must run on the node of a pod that is not moved",
 		Remedy:     "move both by hand, or make the affinity preferred",
 		Prevention: "make the affinity preferred",
 	},
-	{Reason: NeedsNewNode, Effect: Permits, Pages: Never, Meaning: "no other node can run the pod, but a new node like the failed one could"},
-	{Reason: "DestinationUnchecked", Effect: Permits, Pages: Never, Meaning: "the pod has scheduling constraints that ha-sidecar cannot check"},
+	{Reason: NeedsNewNode, Effect: Permits, Meaning: "no other node can run the pod, but a new node like the failed one could"},
+	{Reason: "DestinationUnchecked", Effect: Permits, Meaning: "the pod has scheduling constraints that ha-sidecar cannot check"},
 
 	// The way.
-	{Reason: AddressAssumed, Effect: Permits, Pages: Never, Meaning: "the storage may see the node at an address that the fence would not block, so the pod does not count as protected", Remedy: "run the node monitor with nodeMonitor.readDevices, and create a NetworkFenceClass; or state all addresses of each node with --fence-addresses (failover.fenceAddresses in the chart)"},
-	{Reason: "OutOfService", Effect: Permits, Pages: Never, Meaning: "the machine is off"},
+	{Reason: AddressAssumed, Effect: Permits, Meaning: "the storage may see the node at an address that the fence would not block, so the pod does not count as protected", Remedy: "run the node monitor with nodeMonitor.readDevices, and create a NetworkFenceClass; or state all addresses of each node with --fence-addresses (failover.fenceAddresses in the chart)"},
+	{Reason: "OutOfService", Effect: Permits, Meaning: "the machine is off"},
 	{
-		Reason: UnorderedMounts, Effect: Refuses, Pages: AtOnce,
+		Reason: UnorderedMounts, Effect: Refuses,
 		Meaning:    "nothing keeps the pod's successor from mounting a volume that the old node still writes",
 		Remedy:     "restore the node's path to the storage; or drain the node by hand, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm",
 		Prevention: "annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm",
 	},
-	{Reason: SharedDisk, Effect: Refuses, Pages: AtOnce, Meaning: "a move could mount a disk filesystem on two nodes, which ruins it", Remedy: "make the volume ReadWriteOnce, or stop all its pods and start them on one node once the old node has unmounted it; if it is in fact a network filesystem, annotate its claim or StorageClass ha-sidecar.io/network-filesystem=true"},
 	{
-		Reason: AttachNotRequired, Effect: Refuses, Pages: AtOnce, EndsIfOff: true,
+		Reason: SecondWriter, Effect: Refuses,
+		Meaning:    "Kubernetes has started a second copy of the pod, and the first one may still write the same volume",
+		Remedy:     "scale the workload to zero, which stops the second copy; then repair the node so that the first one stops, and check the data",
+		Risk:       "Kubernetes would start a second writer: it replaces the pod, by default after about 6 minutes, even if the first copy still runs",
+		Prevention: "to rule that out, use a StatefulSet or a ReadWriteOncePod claim, or let the pod tolerate node.kubernetes.io/unreachable without a time limit",
+	},
+	{Reason: SharedDisk, Effect: Refuses, Meaning: "a move could mount a disk filesystem on two nodes, which ruins it", Remedy: "make the volume ReadWriteOnce, or stop all its pods and start them on one node once the old node has unmounted it; if it is in fact a network filesystem, annotate its claim or StorageClass ha-sidecar.io/network-filesystem=true"},
+	{
+		Reason: AttachNotRequired, Effect: Refuses, EndsIfOff: true,
 		Meaning: "the node does not respond, and a driver without attachments (attachRequired=false) has no fence",
 		Remedy:  "run ha-sidecar cluster with --power-config (cluster.power in the chart)",
 		Risk:    "a driver without attachments (attachRequired=false) has no fence that would stop the node from writing",
 	},
 	{
-		Reason: NoFence, Effect: Refuses, Pages: AtOnce, EndsIfOff: true,
+		Reason: NoFence, Effect: Refuses, EndsIfOff: true,
 		Meaning: "the node does not respond but may still write, and no fence is available to stop it",
 		Remedy:  declareFence,
 		Risk:    "no fence would be available to stop the node from writing",
 	},
 	{
-		Reason: FenceNotTrusted, Effect: Refuses, Pages: AtOnce, EndsIfOff: true,
+		Reason: FenceNotTrusted, Effect: Refuses, EndsIfOff: true,
 		Meaning:    "the storage fence has failed its test, or lacks a proof that it needs for this volume",
 		Remedy:     testFence,
 		Prevention: testFence + ", or set up the power fence",
 	},
 	{
-		Reason: AttacherMayThaw, Effect: Refuses, Pages: AtOnce, EndsIfOff: true,
+		Reason: AttacherMayThaw, Effect: Refuses, EndsIfOff: true,
 		Meaning:    "the driver's active attacher may be frozen with a failed node, and would undo the detach when it resumes",
 		Remedy:     "for the next time, " + spareAttacher,
 		Prevention: spareAttacher,
 	},
 	{
-		Reason: NoPowerFence, Effect: Refuses, Pages: AtOnce, EndsIfOff: true,
+		Reason: NoPowerFence, Effect: Refuses, EndsIfOff: true,
 		Meaning:    "the node does not respond, and its machine may not be switched off",
 		Remedy:     "repair the node, or what keeps its machine from being switched off",
 		Prevention: "repair the failed nodes or the power device" + orDeclareFence,
 	},
-	{Reason: "NoOutlet", Effect: Refuses, Pages: AtOnce, Meaning: "the machine's power devices would fail together with it, so nothing could verify that it is off", Remedy: "add its switched outlets to the power file" + orUseFence + "; otherwise such a failure would wait until a person confirms that the machine is off"},
-	{Reason: "PowerUnchecked", Effect: Permits, Pages: Never, Meaning: "no power device of the node has answered yet, so the pod does not count as protected", Remedy: "ask again when the leader has checked the devices"},
-	{Reason: FenceUnproven, Effect: Permits, Pages: Never, Meaning: "the fence of a volume's StorageClass has not passed a test, so the pod does not count as protected", Remedy: "run kubectl ha-sidecar fence test for the class"},
-	{Reason: PowerUnproven, Effect: Permits, Pages: Never, Meaning: "the machine would be switched off by a device that has not passed a power test, so the pod does not count as protected", Remedy: "a built-in agent usually proves its entry once the device answers; otherwise, when one node of the entry is next drained, run `" + PowerTest + "`"},
-	{Reason: MayNotStop, Effect: Refuses, Pages: AtOnce, Meaning: "the pod may stay: a process that writes to Ceph cannot be killed while the path is lost, and no network fence could free this pod", Remedy: "set up the network fence for all Ceph volumes of the node, in one installation of ha-sidecar; see docs/setup/ceph.md"},
-	{Reason: FencedIfAllFail, Effect: Permits, Pages: Never, Meaning: "a process that writes to Ceph cannot be killed while the path is lost, so the network fence follows the eviction; the pod may stay unless all Ceph volumes of its node are found to fail, and all their pods can be evicted"},
+	{Reason: "NoOutlet", Effect: Refuses, Meaning: "the machine's power devices would fail together with it, so nothing could verify that it is off", Remedy: "add its switched outlets to the power file" + orUseFence + "; otherwise such a failure would wait until a person confirms that the machine is off"},
+	{Reason: "PowerUnchecked", Effect: Permits, Meaning: "no power device of the node has answered yet, so the pod does not count as protected", Remedy: "ask again when the leader has checked the devices"},
+	{Reason: FenceUnproven, Effect: Permits, Meaning: "the fence of a volume's StorageClass has not passed a test, so the pod does not count as protected", Remedy: "run kubectl ha-sidecar fence test for the class"},
+	{Reason: PowerUnproven, Effect: Permits, Meaning: "the machine would be switched off by a device that has not passed a power test, so the pod does not count as protected", Remedy: "a built-in agent usually proves its entry once the device answers; otherwise, when one node of the entry is next drained, run `" + PowerTest + "`"},
+	{Reason: MayNotStop, Effect: Refuses, Meaning: "the pod may stay: a process that writes to Ceph cannot be killed while the path is lost, and no network fence could free this pod", Remedy: "set up the network fence for all Ceph volumes of the node, in one installation of ha-sidecar; see docs/setup/ceph.md"},
+	{Reason: FencedIfAllFail, Effect: Permits, Meaning: "a process that writes to Ceph cannot be killed while the path is lost, so the network fence follows the eviction; the pod may stay unless all Ceph volumes of its node are found to fail, and all their pods can be evicted"},
 	{
-		Reason: VolumeTerminating, Effect: Refuses, Pages: AtOnce,
+		Reason: VolumeTerminating, Effect: Refuses,
 		Meaning:    "the pod's claim or PersistentVolume is being deleted, so no successor would get the volume",
 		Remedy:     "if you need the data, set the PersistentVolume's reclaim policy to Retain, and repair the pod's node; if not, delete the claim and the pod",
 		Prevention: "if you need the data, set the PersistentVolume's reclaim policy to Retain, and copy the data to a new claim",
 	},
-	{Reason: MountsNowhere, Effect: Refuses, Pages: AtOnce, Meaning: "the volume has failed to mount on two nodes, so no further node is tried", Remedy: "read the pod's FailedMount events, and check the volume's filesystem, its mount options and the storage system"},
+	{Reason: MountsNowhere, Effect: Refuses, Meaning: "the volume has failed to mount on two nodes, so no further node is tried", Remedy: "read the pod's FailedMount events, and check the volume's filesystem, its mount options and the storage system"},
 	{
-		Reason: MountNotMoved, Effect: Refuses, Pages: AtOnce,
+		Reason: MountNotMoved, Effect: Refuses,
 		Meaning:    "the pod cannot mount, but it shares a volume with a pod that has started on its node, it tolerates the hold, or two attempts have not moved it",
 		Remedy:     "read the pod's FailedMount events; if its node is at fault, drain the node",
 		Prevention: "read the pod's FailedMount events",
 	},
 	{
-		Reason: CannotStop, Effect: Refuses, Pages: AtOnce, EndsIfOff: true, Action: Reboot,
+		Reason: CannotStop, Effect: Refuses, EndsIfOff: true, Action: Reboot,
 		Meaning:    "the pod has not stopped in time, and no fence is available on a Ready node",
 		Remedy:     rebootNode + "; or, " + fenceVolume,
 		Prevention: "check why the pod does not stop; " + fenceVolume,
 	},
-	{Reason: "StopStuck", Effect: Permits, Pages: Never, Meaning: "the pod has not stopped in time, so it is fenced"},
+	{Reason: "StopStuck", Effect: Permits, Meaning: "the pod has not stopped in time, so it is fenced"},
 	{
-		Reason: UnsafeVolume, Effect: Refuses, Pages: AtOnce, EndsIfOff: true,
+		Reason: UnsafeVolume, Effect: Refuses, EndsIfOff: true,
 		Meaning:    "the pod can write to volumes that cannot be fenced",
 		Remedy:     "mount them read-only, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true",
 		Prevention: "mount them read-only, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two writers do no harm",
 	},
-	{Reason: "UnsafeVolumesAllowed", Effect: Permits, Pages: Never, Meaning: "the pod is annotated to move despite volumes that cannot be fenced"},
-	{Reason: NoUser, Effect: Reports, Pages: AtOnce, EndsIfOff: true, Meaning: "the volume's pods are gone, and no fence is available", Remedy: "repair the node, so that it unmounts the volume"},
-	{Reason: NotDetached, Effect: Reports, Pages: AtOnce, EndsIfOff: true, Action: Reboot, Meaning: "the volume's pods are gone, but the node has not unmounted it", Remedy: rebootNode + "; or declare a fence that works on it"},
+	{Reason: "UnsafeVolumesAllowed", Effect: Permits, Meaning: "the pod is annotated to move despite volumes that cannot be fenced"},
+	{Reason: NoUser, Effect: Reports, EndsIfOff: true, Meaning: "the volume's pods are gone, and no fence is available", Remedy: "repair the node, so that it unmounts the volume"},
+	{Reason: NotDetached, Effect: Reports, EndsIfOff: true, Action: Reboot, Meaning: "the volume's pods are gone, but the node has not unmounted it", Remedy: rebootNode + "; or, " + fenceVolume},
 
 	// What a move depends on.
-	{Reason: WebhookOnOneNode, Effect: Refuses, Pages: AtOnce, Meaning: "an admission webhook that the move needs fails closed, and runs only on the pod's node", Remedy: "run two replicas of the webhook on different nodes, or set its failurePolicy to Ignore"},
-	{Reason: WebhookDown, Effect: Refuses, Pages: AtOnce, Meaning: "an admission webhook that the move needs fails closed, and has no ready pod", Remedy: "start a pod of the webhook on a working node, or set its failurePolicy to Ignore"},
-	{Reason: DetachNeedsHost, Effect: Refuses, Pages: AtOnce, Meaning: "the platform detaches no disk from a VM whose host has lost power", Remedy: "turn on the hypervisor's own HA"},
+	{Reason: WebhookOnOneNode, Effect: Refuses, Meaning: "an admission webhook that the move needs fails closed, and runs only on the pod's node", Remedy: "run two replicas of the webhook on different nodes, or set its failurePolicy to Ignore"},
+	{Reason: WebhookDown, Effect: Refuses, Meaning: "an admission webhook that the move needs fails closed, and has no ready pod", Remedy: "start a pod of the webhook on a working node, or set its failurePolicy to Ignore"},
+	{Reason: DetachNeedsHost, Effect: Refuses, Meaning: "the platform detaches no disk from a VM whose host has lost power", Remedy: "turn on the hypervisor's own HA"},
 	{
-		Reason: AttacherOnOneNode, Effect: Refuses, Pages: AtOnce, EndsIfOff: true,
+		Reason: AttacherOnOneNode, Effect: Refuses, EndsIfOff: true,
 		Meaning:    "the driver's attacher runs only on the pod's node",
 		Remedy:     "start the driver's controller on a working node",
 		Prevention: "run two replicas of the driver's controller on different nodes, with leader election",
 	},
-	{Reason: AttacherDown, Effect: Refuses, Pages: AtOnce, Meaning: "the driver's attacher has no ready pod", Remedy: "start the driver's controller on a working node"},
-	{Reason: AttacherLeaseLong, Effect: Permits, Pages: Never, Meaning: "the attacher leads from the pod's node, and its standby would wait for more than a minute", Remedy: "shorten the lease to about 15s, and its renew deadline with it, in the driver's chart or operator; for ha-sidecar, set leaderElection.leaseDuration in the chart; with Rook 1.18 or 1.19, accept the long lease"},
-	{Reason: OperatorOnOneNode, Effect: Refuses, Pages: AtOnce, Meaning: "only an operator recreates the pod, and that operator seems to run only on the pod's node", Remedy: "run two replicas of the operator on different nodes"},
-	{Reason: AddonsDown, Effect: Refuses, Pages: AtOnce, Meaning: "the network fence needs the controller and the sidecar of csi-addons, and one of them does not run", Remedy: "install kubernetes-csi-addons, and enable its sidecar in the driver: with Rook 1.20 or later, set deployCsiAddons in the Driver; with Rook 1.18 or 1.19, set CSI_ENABLE_CSIADDONS in the ConfigMap rook-ceph-operator-config, and never patch a Driver"},
-	{Reason: AddonsOnOneNode, Effect: Refuses, Pages: AtOnce, Meaning: "the controller or the sidecar of csi-addons runs only on the pod's node", Remedy: "run two replicas on different nodes"},
-	{Reason: AddonsLeaseLong, Effect: Permits, Pages: Never, Meaning: "csi-addons leads from the pod's node, and its standby would wait for more than a minute", Remedy: "shorten the lease to about 15s, and its renew deadline with it: with Rook 1.20 or later, set leaderElection in the Driver; with Rook 1.18 or 1.19, accept the long lease, because Rook undoes any patch of a Driver"},
-	{Reason: OneReplica, Effect: Refuses, Pages: AtOnce, Meaning: "ha-sidecar runs only on the pod's node", Remedy: "run two replicas on different nodes (replicas in the chart)"},
-	{Reason: MissingPermission, Effect: Refuses, Pages: AtOnce, Meaning: "ha-sidecar lacks a right that the move needs", Remedy: "upgrade the chart, or copy the roles from deploy/kubernetes"},
+	{Reason: AttacherDown, Effect: Refuses, Meaning: "the driver's attacher has no ready pod", Remedy: "start the driver's controller on a working node"},
+	{Reason: AttacherLeaseLong, Effect: Permits, Meaning: "the attacher leads from the pod's node, and its standby would wait for more than a minute", Remedy: "shorten the lease to about 15s, and its renew deadline with it, in the driver's chart or operator; for ha-sidecar, set leaderElection.leaseDuration in the chart; with Rook 1.18 or 1.19, accept the long lease"},
+	{Reason: OperatorOnOneNode, Effect: Refuses, Meaning: "only an operator recreates the pod, and that operator seems to run only on the pod's node", Remedy: "run two replicas of the operator on different nodes"},
+	{Reason: AddonsDown, Effect: Refuses, Meaning: "the network fence needs the controller and the sidecar of csi-addons, and one of them does not run", Remedy: "install kubernetes-csi-addons, and enable its sidecar in the driver: with Rook 1.20 or later, set deployCsiAddons in the Driver; with Rook 1.18 or 1.19, set CSI_ENABLE_CSIADDONS in the ConfigMap rook-ceph-operator-config, and never patch a Driver"},
+	{Reason: AddonsOnOneNode, Effect: Refuses, Meaning: "the controller or the sidecar of csi-addons runs only on the pod's node", Remedy: "run two replicas on different nodes"},
+	{Reason: AddonsLeaseLong, Effect: Permits, Meaning: "csi-addons leads from the pod's node, and its standby would wait for more than a minute", Remedy: "shorten the lease to about 15s, and its renew deadline with it: with Rook 1.20 or later, set leaderElection in the Driver; with Rook 1.18 or 1.19, accept the long lease, because Rook undoes any patch of a Driver"},
+	{Reason: OneReplica, Effect: Refuses, Meaning: "ha-sidecar runs only on the pod's node", Remedy: "run two replicas on different nodes (replicas in the chart)"},
+	{Reason: MissingPermission, Effect: Refuses, Meaning: "ha-sidecar lacks a right that the move needs", Remedy: "upgrade the chart, or copy the roles from deploy/kubernetes"},
 
 	// Objects that are missing or disagree.
-	{Reason: "CSIDriverMissing", Effect: Refuses, Pages: AtOnce, Meaning: "there is no CSIDriver object, so it is not known whether volumes are attached or a pause is set", Remedy: "create it"},
-	{Reason: "ClaimMismatch", Effect: Refuses, Pages: AtOnce, Meaning: "a PersistentVolume and its claim do not refer to each other", Remedy: "bind them again"},
-	{Reason: "AmbiguousHandle", Effect: Refuses, Pages: AtOnce, Meaning: "several PersistentVolumes share one handle, so a fence cannot distinguish them", Remedy: "keep one of them"},
+	{Reason: "CSIDriverMissing", Effect: Refuses, Meaning: "there is no CSIDriver object, so it is not known whether volumes are attached or a pause is set", Remedy: "create it"},
+	{Reason: "ClaimMismatch", Effect: Refuses, Meaning: "a PersistentVolume and its claim do not refer to each other", Remedy: "bind them again"},
+	{Reason: "AmbiguousHandle", Effect: Refuses, Meaning: "several PersistentVolumes share one handle, so a fence cannot distinguish them", Remedy: "keep one of them"},
 
 	// The limits.
-	{Reason: "AlreadyGranted", Effect: Permits, Pages: Never, Meaning: "the move has passed the limits before"},
+	{Reason: "AlreadyGranted", Effect: Permits, Meaning: "the move has passed the limits before"},
 
 	// A move that is under way.
 	{
-		Reason: DisruptionBudget, Effect: Refuses, Pages: AtOnce, Action: DeletePod,
+		Reason: DisruptionBudget, Effect: Refuses, Action: DeletePod,
 		Meaning:    "a disruption budget does not allow the eviction",
 		Remedy:     deletePod,
 		Prevention: "set --override-pdb (failover.overridePDB in the chart); or, unless an operator owns it, relax the budget or give it unhealthyPodEvictionPolicy: AlwaysAllow",
 	},
 	{
-		Reason: SeveralBudgets, Effect: Refuses, Pages: AtOnce, Action: DeletePod,
+		Reason: SeveralBudgets, Effect: Refuses, Action: DeletePod,
 		Meaning:    "more than one disruption budget selects the pod, which eviction does not support",
 		Remedy:     deletePod,
 		Prevention: "keep one of them, or set --override-pdb (failover.overridePDB in the chart)",
 	},
 	{
-		Reason: "EvictionWebhook", Effect: Refuses, Pages: AtOnce, Action: DeletePod,
+		Reason: "EvictionWebhook", Effect: Refuses, Action: DeletePod,
 		Meaning:    "an admission webhook or policy denies the eviction",
 		Remedy:     deletePod,
 		Prevention: "let its operator move the pod, or set --override-pdb and --override-eviction-webhooks (failover.overridePDB and failover.overrideEvictionWebhooks in the chart)",
 	},
 	{
-		Reason: "EvictionForbidden", Effect: Refuses, Pages: AtOnce, Action: DeletePod,
+		Reason: "EvictionForbidden", Effect: Refuses, Action: DeletePod,
 		Meaning:    "the eviction is forbidden",
 		Remedy:     deletePod,
 		Prevention: "grant ha-sidecar create on pods/eviction",
 	},
-	{Reason: NotStopped, Effect: Refuses, Pages: AtOnce, EndsIfOff: true, Action: Reboot, Meaning: "the pod was evicted and did not stop in time, and it cannot be fenced", Remedy: "check the kubelet of its node; " + rebootNode},
-	{Reason: Finalizers, Effect: Refuses, Pages: AtOnce, Meaning: "the pod's finalizers block its deletion", Remedy: "check the controllers that own them"},
-	{Reason: "NotUsingVolume", Effect: Refuses, Pages: AtOnce, Meaning: "the pod does not use a volume that is to be moved", Remedy: "if the pod is down, read its events"},
-	{Reason: "PodReplaced", Effect: Refuses, Pages: AtOnce, Meaning: "the pod replaced the one whose volume failed, and is moved only if the failure is reported again", Remedy: "if the pod is down, read its events"},
-	{Reason: "SeveralAttachments", Effect: Refuses, Pages: AtOnce, Meaning: "the volume is attached to several nodes, and the signal does not say which one fails", Remedy: "name the node in the signal"},
-	{Reason: ProofLost, Effect: Refuses, Pages: AtOnce, EndsIfOff: true, Meaning: "a VolumeAttachment vanished during the fence, which does not prove that the node has lost the volume", Remedy: "if the node responds, delete the pod"},
-	{Reason: "NotKeptOff", Effect: Refuses, Pages: AtOnce, Meaning: "a pod on the fenced node still wants the volume, and only the old VolumeAttachment keeps it from being attached there", Remedy: "install the chart's policy keep-off, or remove that pod"},
-	{Reason: "UnreadableRecord", Effect: Refuses, Pages: AtOnce, Meaning: "the fence record cannot be read or belongs to another attachment", Remedy: "remove the annotation once you know that the node does not use the volume"},
+	{Reason: NotStopped, Effect: Refuses, EndsIfOff: true, Action: Reboot, Meaning: "the pod was evicted and did not stop in time, and it cannot be fenced", Remedy: "check the kubelet of its node; " + rebootNode},
+	{Reason: Finalizers, Effect: Refuses, Meaning: "the pod's finalizers block its deletion", Remedy: "check the controllers that own them"},
+	{Reason: "NotUsingVolume", Effect: Refuses, Meaning: "the pod does not use a volume that is to be moved", Remedy: "if the pod is down, read its events"},
+	{Reason: "PodReplaced", Effect: Refuses, Meaning: "the pod replaced the one whose volume failed, and is moved only if the failure is reported again", Remedy: "if the pod is down, read its events"},
+	{Reason: "SeveralAttachments", Effect: Refuses, Meaning: "the volume is attached to several nodes, and the signal does not say which one fails", Remedy: "name the node in the signal"},
+	{Reason: ProofLost, Effect: Refuses, EndsIfOff: true, Meaning: "a VolumeAttachment vanished during the fence, which does not prove that the node has lost the volume", Remedy: "if the node responds, delete the pod"},
+	{Reason: "NotKeptOff", Effect: Refuses, Meaning: "a pod on the fenced node still wants the volume, and only the old VolumeAttachment keeps it from being attached there", Remedy: "install the chart's policy keep-off, or remove that pod"},
+	{Reason: "UnreadableRecord", Effect: Refuses, Meaning: "the fence record cannot be read or belongs to another attachment", Remedy: "remove the annotation once you know that the node does not use the volume"},
 
 	// The hold.
-	{Reason: UnreadableHold, Effect: Refuses, Pages: AtOnce, Meaning: "the annotation that holds the node cannot be read", Remedy: "annotate the node ha-sidecar.io/unfence once it has no old mounts"},
-	{Reason: "HoldLost", Effect: Refuses, Pages: AtOnce, Meaning: "the taint or the annotation that holds the node keeps being removed", Remedy: "find the controller or webhook that removes it"},
+	{Reason: UnreadableHold, Effect: Refuses, Meaning: "the annotation that holds the node cannot be read", Remedy: "annotate the node ha-sidecar.io/unfence once it has no old mounts"},
+	{Reason: "HoldLost", Effect: Refuses, Meaning: "the taint or the annotation that holds the node keeps being removed", Remedy: "find the controller or webhook that removes it"},
 })

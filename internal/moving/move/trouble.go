@@ -18,6 +18,8 @@ type Troubles struct {
 	ByNode map[string]Trouble
 	// MassFailure is true while more nodes fail than the limits allow.
 	MassFailure bool
+	// FailingStorage describes, by driver, the lost volumes that keep a circuit breaker open or half-open.
+	FailingStorage map[string]Finding
 }
 
 // Pending returns the moves of all nodes that have not begun, by node.
@@ -73,7 +75,7 @@ type Progress struct {
 type Outlook struct {
 	// NextObstacle would keep the pods down even if a user removed the first one. It is zero if none is known.
 	NextObstacle Finding
-	// EndsByItself is true if the pods are expected to run again without a person.
+	// Deprecated: EndsByItself is always false. Nothing foresees how an outage ends.
 	EndsByItself bool
 }
 

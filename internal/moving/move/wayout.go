@@ -96,8 +96,10 @@ func (f Finding) RemedyFor(s Subject) string {
 	if row.Action == AddNode && s.NodeFenced {
 		remedy += "; if only node " + s.Node + " fits, end its hold as well: " + Finding{Reason: HeldUntilClean}.RemedyFor(s)
 	}
-	// A machine that is rebooting or in maintenance keeps its time to return.
-	if !row.EndsIfOff || row.Pages == AtDeadline {
+	if row.Action == Uncordon && s.Spared != "" {
+		return "repair node " + s.Node + " without stopping it, and leave it cordoned until then, because " + s.Spared
+	}
+	if !row.EndsIfOff || row.AwaitsReturn {
 		return remedy
 	}
 	switch {

@@ -64,3 +64,28 @@ func TestRemedyForAnotherNodeAlsoEndsThePause(t *testing.T) {
 		t.Errorf("%s: %s", remedy, command)
 	}
 }
+
+func TestNoRemedyUncordonsANodeThatMustNotBeSwitchedOff(t *testing.T) {
+	s := Subject{Node: "n1", Confirmable: true, NodeCordoned: true, Spared: "etcd needs it"}
+	for _, row := range rows {
+		if row.Effect != Delays || !row.EndsIfOff {
+			continue
+		}
+		if remedy, command := (Finding{Reason: row.Reason}).WayOut(s, &v1.Pod{}); strings.Contains(remedy+command, "uncordon") {
+			t.Errorf("%s: %s: %s", row.Reason, remedy, command)
+		}
+	}
+}
+
+func TestNoRemedyDeclaresAFenceWithoutItsTest(t *testing.T) {
+	for _, row := range rows {
+		for _, s := range []Subject{{}, {Sidecar: true}} {
+			for _, remedy := range []string{s.Reword(row.Remedy), s.Reword(row.Prevention)} {
+				declares := strings.Contains(remedy, "cluster.fences") || strings.Contains(remedy, "failover.fence ") || strings.Contains(remedy, "failover.fence)")
+				if declares && !strings.Contains(remedy, "fence test") {
+					t.Errorf("%s: %s", row.Reason, remedy)
+				}
+			}
+		}
+	}
+}

@@ -2,8 +2,6 @@ package nodestate
 
 import (
 	"cmp"
-	"slices"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -16,11 +14,7 @@ const BootTime = 5 * time.Minute
 // signal: the reason is KubeletNotReady, as for every other cause.
 const shutdownMessage = "node is shutting down"
 
-func announcesShutdown(node *v1.Node) bool {
-	return slices.ContainsFunc(node.Status.Conditions, func(c v1.NodeCondition) bool {
-		return c.Type == v1.NodeReady && strings.Contains(c.Message, shutdownMessage)
-	})
-}
+func announcesShutdown(node *v1.Node) bool { return readyMessageHas(node, shutdownMessage) }
 
 // TrackShutdown is an event handler for Nodes. It remembers an announced shutdown until the kubelet reports something
 // else, because kube-controller-manager overwrites the message when it sets Ready to Unknown. A standby runs it too,

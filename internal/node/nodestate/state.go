@@ -4,6 +4,8 @@
 package nodestate
 
 import (
+	"slices"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -43,7 +45,9 @@ type State struct {
 	ReadsOff bool
 	// ShowsLife is true if the Lease is late, and the kubelet answers or its port refuses connections.
 	ShowsLife bool
-	BootID    string
+	// RuntimeHangs is true if the kubelet reports that its container runtime has stopped answering.
+	RuntimeHangs bool
+	BootID       string
 	// Since is when the Ready condition last changed, by another machine's clock.
 	Since time.Time
 
@@ -64,6 +68,7 @@ func Of(node *v1.Node, heartbeat Heartbeat, trust Trust) State {
 		s.BootID = node.Status.NodeInfo.BootID
 		s.condition, s.Since = conditionOf(node)
 		s.OffTaint = s.findOffTaint(node, true)
+		s.RuntimeHangs = s.condition == notReady && readyMessageHas(node, hungRuntimeMessage)
 	}
 	s.Off = s.whyOff(node, trust)
 	return s
@@ -85,6 +90,17 @@ func conditionOf(node *v1.Node) (condition, time.Time) {
 		}
 	}
 	return unreported, time.Time{}
+}
+
+// hungRuntimeMessage is part of the Ready condition's message once the runtime has not answered for three minutes. A
+// kubelet that has only just started words it differently.
+const hungRuntimeMessage = "pleg was last seen active"
+
+// readyMessageHas reports whether the message of a node's Ready condition has a text.
+func readyMessageHas(node *v1.Node, text string) bool {
+	return slices.ContainsFunc(node.Status.Conditions, func(c v1.NodeCondition) bool {
+		return c.Type == v1.NodeReady && strings.Contains(c.Message, text)
+	})
 }
 
 // Responds reports whether the kubelet can be asked to stop a pod, which decides the pod's way. A kubelet's last

@@ -32,19 +32,31 @@ type explanation struct {
 	step      status.Step
 	why       move.Finding
 	lastError string
-	// since is when the wait began, if the objects show that. fencedAt is when a storage fence began.
-	since, fencedAt time.Time
-	// uncertain is true if the wait may or may not end by itself, as after an error that a slow platform has too.
-	uncertain bool
-	// ofWorkload is true if a mistake in the pod's own spec can cause the wait.
-	ofWorkload bool
-	move.Outlook
+	// since is when the wait began, if the objects show that.
+	since time.Time
+	// failing is true if the step has failed, although it has no lastError.
+	failing bool
+	// nextObstacle would keep the pod down even if a user removed the first one. It is zero if none is known.
+	nextObstacle move.Finding
 	// cause is what lies behind why, if that is known. It is shown in its place, and does not change the deadline.
 	cause      move.Finding
 	causeError string
+	// detachHangs is true if the attacher has let the deadline of a detach pass.
+	detachHangs bool
 	// final is true if a move has nothing to add.
 	final bool
 }
+
+func (e explanation) shown() move.Finding { return cmp.Or(e.cause, e.why) }
+
+func (e explanation) shownError() string {
+	if e.cause.Reason != "" {
+		return e.causeError
+	}
+	return e.lastError
+}
+
+func (e explanation) isFailing() bool { return e.failing || e.lastError != "" || e.causeError != "" }
 
 func (e explanation) because(reason move.Reason, detail string) explanation {
 	e.why = move.Finding{Reason: reason, Detail: detail}
@@ -57,8 +69,8 @@ type activity struct {
 	fences []status.Wait
 	// switchesOff is true once the escalation has reached the machine fence, after which Kubernetes deletes all the node's pods.
 	switchesOff bool
-	// reboots is true while a node that has announced a shutdown has time to boot.
-	reboots bool
+	// failingStorage is that of move.Troubles.
+	failingStorage map[string]move.Finding
 }
 
 func groupBy[T any](items []T, key func(T) string) map[string][]T {
@@ -74,14 +86,20 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 	if len(found) == 0 {
 		return nil
 	}
-	troubles, evidence := t.cfg.Failover.Troubles(), t.cfg.Health.Evidence()
+
+	troubles := t.cfg.Failover.Troubles()
 	moves := groupBy(slices.Concat(t.cfg.Operations(), troubles.Pending()), func(m move.Progress) string { return m.Node })
-	fences, subjectOf := groupBy(t.cfg.FenceWaits(), func(w status.Wait) string { return w.Node }), t.Subjects()
+	fences := groupBy(t.cfg.FenceWaits(), func(w status.Wait) string { return w.Node })
+	subjectOf, now := t.Subjects(), t.cfg.Clock.Now()
+
 	for name, o := range found {
-		// A volume that fails everywhere has a move without a node.
-		e := t.explain(&o, activity{slices.Concat(moves[o.node], moves[""]), fences[o.node], troubles.ByNode[o.node].Machine != 0, evidence.IsRebooting(o.node)})
-		outages = append(outages, o.describe(e, subjectOf(o.node), t.cfg.Clock.Now()))
+		e := t.explain(&o, activity{
+			moves:  slices.Concat(moves[o.node], moves[""]), // A volume that fails everywhere has a move without a node.
+			fences: fences[o.node], switchesOff: troubles.ByNode[o.node].Machine != 0, failingStorage: troubles.FailingStorage,
+		})
+		o.observe(e, subjectOf(o.node), now)
 		found[name] = o
+		outages = append(outages, t.describe(&o, e, subjectOf(o.node), now))
 	}
 	return outages
 }
@@ -89,79 +107,110 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 // explain adds what the controllers report to what the objects show.
 func (t *Tracker) explain(o *outage, a activity) explanation {
 	e := t.explainByObjects(o)
-	switch m, found := t.moveOf(o, a.moves); {
-	case !found, e.final, e.step == status.Starting:
+	if e.final {
+		return e
+	}
+
+	if m, found := t.moveOf(o, a.moves); found && e.step != status.Starting {
+		e = e.withMove(o, m, a.switchesOff)
+	}
+	for _, w := range a.fences {
+		e = e.withFenceWait(w)
+	}
+
+	switch reason := e.why.Reason; {
+	case reason == move.MountFails: // The kubelet has had errors for a minute already.
+		e.since = move.Earlier(o.since, waitingSince(o.pod))
+		e.failing = true
+	case reason == move.HeldUntilClean: // It lasts until a user reboots the node.
+		e.failing = true
+	case o.relapsed && slices.Contains([]move.Reason{move.Unconfirmed, move.NodeFlaps, move.WorkloadBackoff}, reason):
+		e.failing = true
+	}
+	return t.addCause(o, e, a.failingStorage)
+}
+
+// withMove explains an outage by its move, unless the objects show more.
+func (e explanation) withMove(o *outage, m move.Progress, switchesOff bool) explanation {
+	switch {
 	case m.Why.Reason == move.Unconfirmed && e.step == status.Detecting:
 	case m.Why.Reason == move.NoUser && o.kind == status.LostPath: // Kubernetes detaches the volume of an evicted pod
 	case m.Why.Reason == move.NoUser && m.Why.Until.IsZero(): // the machine's fence begins once a successor waits
 	case m.Step == status.Observed:
 		e.step, e.why = m.Step, move.Finding{Reason: move.OnlyObserving, Detail: e.why.Detail}
-	case m.Step == status.Refused && a.switchesOff:
-		e = explanation{step: status.Waiting, Outlook: m.Outlook}.because(move.PowerOff, "")
+	case m.Step == status.Refused && switchesOff:
+		return explanation{step: status.Waiting, nextObstacle: m.Outlook.NextObstacle}.because(move.PowerOff, "")
+	case m.Why.Reason == move.InProgress:
+		return explanation{step: status.Fencing}.because(move.StepFencing, "")
 	case m.Why.Reason != "":
-		e = explanation{step: m.Step, why: m.Why, Outlook: m.Outlook}
+		return explanation{step: m.Step, why: m.Why, nextObstacle: m.Outlook.NextObstacle}
+	case stepWaits[m.Step] == e.why.Reason:
+		e.lastError = m.Message
 	default:
-		e = explanation{step: m.Step, why: move.Finding{Reason: stepWaits[m.Step], Detail: e.why.Detail}, lastError: m.Message}
-	}
-	for _, m := range a.moves {
-		if m.Step == status.Fencing && t.uses(o.pod, m.Volumes...) {
-			e.fencedAt = m.Since
-		}
-	}
-	for _, w := range a.fences {
-		if e.why.Reason == move.PowerOff && w.Reason == string(move.PowerOffDelayed) {
-			e.why = move.Finding{Reason: move.PowerOffDelayed, Detail: w.Message, Until: w.Deadline}
-		}
-		switch row := e.why.Reason.Row(); {
-		case !row.EndsIfOff, w.LastError == "":
-		case row.Pages == move.AtDeadline: // the device may be part of the maintenance, so its error shortens no wait
-			e.NextObstacle = cmp.Or(e.NextObstacle, move.Finding{Reason: move.PowerOff, Detail: "the power fence fails: " + w.LastError})
-		default:
-			e.lastError = cmp.Or(e.lastError, w.LastError)
-		}
-	}
-	if a.reboots && !e.final { // a reboot removes no finalizer
-		e.EndsByItself = true
-	}
-	return t.addCause(o, e)
-}
-
-// addCause adds what decides the outage's end, whatever its move waits for.
-func (t *Tracker) addCause(o *outage, e explanation) explanation {
-	needsDetach := e.step != status.Starting || e.why.Reason == move.AwaitingAttach
-	if needsDetach && !e.final {
-		e.cause, e.causeError = t.findLateDetach(o)
-	}
-	switch {
-	case e.step == status.Starting:
-		e.EndsByItself = o.gone && t.followsAnotherOutage(o.pod)
-	case e.cause.Reason != "":
-		e.EndsByItself = false
-	case t.isEndedByKubernetes(o):
-		e.EndsByItself = true
-		if e.why.Effect() != move.Delays {
-			e.why.Note = move.Join(". ", e.why.Note, "Kubernetes usually frees such a pod by itself after about 6 minutes")
-		}
-	}
-	if e.why.Reason == move.PowerOff { // some platforms detach only from a machine that is off
-		e.causeError = cmp.Or(e.causeError, e.lastError)
+		return explanation{step: m.Step, lastError: m.Message}.because(stepWaits[m.Step], e.why.Detail)
 	}
 	return e
 }
 
-// findLateDetach names an attacher that fails or is slow. Whatever else the move waits for, no successor starts without it.
-func (t *Tracker) findLateDetach(o *outage) (cause move.Finding, lastError string) {
+// withFenceWait adds what a fence of the node reports, if that fence could end the outage.
+func (e explanation) withFenceWait(w status.Wait) explanation {
+	if e.why.Reason == move.PowerOff && w.Reason == string(move.PowerOffDelayed) {
+		e.why = move.Finding{Reason: move.PowerOffDelayed, Detail: w.Message, Until: w.Deadline}
+	}
+
+	switch row := e.why.Reason.Row(); {
+	case !row.EndsIfOff, w.LastError == "":
+	case row.AwaitsReturn: // The device may be part of the maintenance, so its error is no failure of the step.
+		e.nextObstacle = cmp.Or(e.nextObstacle, move.Finding{Reason: move.PowerOff, Detail: "the power fence fails: " + w.LastError})
+	default:
+		e.lastError = cmp.Or(e.lastError, w.LastError)
+	}
+	return e
+}
+
+// addCause adds what decides the outage's end, whatever its move waits for.
+func (t *Tracker) addCause(o *outage, e explanation, failingStorage map[string]move.Finding) explanation {
+	// Advice for one pod, such as a cordon, would be wrong for all of them.
+	if o.kind != status.DeadNode && !o.workloadAtFault {
+		for _, pv := range t.ourVolumesOf(o.pod) {
+			e.cause = cmp.Or(e.cause, failingStorage[kube.CSISource(pv).Driver])
+		}
+	}
+	if e.cause.Reason != "" {
+		e.nextObstacle = move.Finding{}
+		return e
+	}
+
+	if needsDetach := e.step != status.Starting || e.why.Reason == move.AwaitingAttach; needsDetach {
+		e = t.withLateDetach(o, e)
+	}
+	if e.why.Reason == move.PowerOff { // some platforms detach only from a machine that is off
+		e.causeError = cmp.Or(e.causeError, e.lastError)
+	}
+	if e.shown().Effect() != move.Delays && o.kind == status.DeadNode && t.reader.FateOf(o.pod).SecondWriter {
+		e.why.Note = move.Join(". ", e.why.Note, move.SecondWriter.Forecast().Meaning)
+	}
+	return e
+}
+
+// withLateDetach names an attacher that fails or is slow. Whatever else the move waits for, no successor starts without it.
+func (t *Tracker) withLateDetach(o *outage, e explanation) explanation {
 	for _, pv := range t.reader.VolumesOf(o.pod) {
 		w, pending := detachfence.WaitOf(cmp.Or(t.attachmentOf(pv.Name, o.node), &storagev1.VolumeAttachment{}))
-		if late := w.LastError != "" || t.cfg.Clock.Since(w.Since) >= detachesWithin; !pending || !late {
+		waited := t.cfg.Clock.Since(w.Since)
+		if late := w.LastError != "" || waited >= detachesWithin; !pending || !late {
 			continue
 		}
+
+		e.cause = move.Finding{Reason: move.Reason(w.Reason), Detail: w.Message}
+		e.causeError = w.LastError
+		e.detachHangs = waited > e.cause.Reason.Deadline().After
 		if w.LastError == "" && slices.ContainsFunc(t.allPodsOn(o.node), isAttacherThatStays) && o.kind == status.DeadNode {
-			return move.Finding{Reason: move.AttacherOnOneNode, Detail: w.Message + ", and seems to run on the failed node"}, ""
+			e.cause = move.Finding{Reason: move.AttacherOnOneNode, Detail: w.Message + ", and seems to run on the failed node"}
 		}
-		return move.Finding{Reason: move.Reason(w.Reason), Detail: w.Message}, w.LastError
+		return e
 	}
-	return move.Finding{}, ""
+	return e
 }
 
 // isAttacherThatStays reports whether a pod has an attacher, and gets no successor until its machine is known to be off.
@@ -174,12 +223,16 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 	switch {
 	case o.gone:
 		return explanation{step: status.Starting, why: t.explainNoSuccessor(o.pod)}
+	case o.runsTwice:
+		return explanation{step: status.Refused, final: true}.because(move.SecondWriter, "")
 	case o.pod.Spec.NodeName == o.node && !o.stayed && !slices.ContainsFunc(t.reader.VolumesOf(o.pod), t.isOurs):
 		return explanation{step: status.Refused, why: move.Finding{
-			Reason: move.NotWatched, Until: o.since.Add(fenceDueAfter), Detail: move.Join(", and ", o.detail, "the pod has no CSI volume, so ha-sidecar does not move it"),
+			Reason: move.NotWatched, Detail: move.Join(", and ", o.detail, "the pod has no CSI volume, so ha-sidecar does not move it"),
 		}}
 	case !isActive(o.pod):
 		return t.explainStop(o)
+	case o.pod.Spec.NodeName == "":
+		return t.explainUnscheduled(o)
 	case o.kind == status.Stuck:
 		return t.explainStart(o.pod)
 	case o.stayed && t.isCutOff(o.pod):
@@ -191,14 +244,12 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 	case o.stayed:
 		return starting.because(move.StepStarting, "the failure on node "+o.node+" has ended, but the pod is not Ready again yet")
 	case !o.isSuccessor:
-		return explanation{step: status.Detecting, why: move.Finding{Reason: t.undetected, Detail: o.detail, Until: o.since.Add(fenceDueAfter)}}
-	case o.pod.Spec.NodeName == "":
-		return t.explainUnscheduled(o)
+		return explanation{step: status.Detecting}.because(t.undetected, o.detail)
 	}
 	if o.pod.Spec.NodeName != o.node && !move.HasStarted(o.pod) {
 		for _, va := range t.attachmentsOn(o.node) {
 			if t.uses(o.pod, ptr.Deref(va.Spec.Source.PersistentVolumeName, "")) {
-				return explanation{step: status.Detaching}.because(move.StepDetaching, fmt.Sprintf("the successor waits for VolumeAttachment %s to leave node %s", va.Name, o.node))
+				return explainDetach(va)
 			}
 		}
 	}
@@ -207,13 +258,29 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 	return e
 }
 
-// explainUnscheduled explains a successor that has no node. It gets more time if an autoscaler may add one.
-func (t *Tracker) explainUnscheduled(o *outage) explanation {
-	e, reason := explanation{step: status.Starting, since: o.pod.CreationTimestamp.Time}, move.Unscheduled
-	if node, err := t.nodes.Get(o.node); err == nil && catalog.GroupOf(node).Name != "" {
-		reason = move.AwaitingNode
+// explainDetach explains a successor whose volume is still attached to the old node.
+func explainDetach(va *storagev1.VolumeAttachment) explanation {
+	node := va.Spec.NodeName
+	e := explanation{step: status.Detaching}.because(move.StepDetaching, fmt.Sprintf("the successor waits for VolumeAttachment %s to leave node %s", va.Name, node))
+
+	// The attacher has no work until Kubernetes deletes the attachment, which waits for the node.
+	if va.DeletionTimestamp == nil {
+		e.why.Detail += ", which has not released the volume yet"
+		e.why.Remedy = "check the kubelet of node " + node + " and the log of the driver's node plugin there, and let a check of the filesystem finish"
 	}
-	return e.because(reason, move.Join(": ", "the successor has no node yet", kube.ConditionOf(o.pod, v1.PodScheduled).Message))
+	return e
+}
+
+// explainUnscheduled explains a pod that has no node. That is no failure if an autoscaler may add one.
+func (t *Tracker) explainUnscheduled(o *outage) explanation {
+	e := explanation{step: status.Starting, since: o.pod.CreationTimestamp.Time}
+	detail := move.Join(": ", "the pod has no node yet", kube.ConditionOf(o.pod, v1.PodScheduled).Message)
+	if node, err := t.nodes.Get(o.node); err == nil && catalog.GroupOf(node).Name != "" {
+		return e.because(move.AwaitingNode, detail)
+	}
+
+	e.failing = kube.Unschedulable(o.pod)
+	return e.because(move.Unscheduled, detail)
 }
 
 // moveOf returns the move of the pod's volumes, and prefers one that reports what it waits for.

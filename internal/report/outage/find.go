@@ -21,42 +21,84 @@ const (
 	mountsWithin = 30 * time.Second
 	// noticedWithin is how long a failure may make a pod unready before it is reported.
 	noticedWithin = time.Minute
-	// returnedWithin is how far back a new leader blames a node's absence for a pod that is not Ready.
-	returnedWithin = 15 * time.Minute
+	// hangShowsWithin replaces that for a container runtime that hangs. The kubelet reports it only after three minutes.
+	hangShowsWithin = 5 * time.Minute
 )
 
 // find returns the outages by pod.
 func (t *Tracker) find() map[string]outage {
-	found, last := map[string]outage{}, *t.last.Load()
+	last, evidence := *t.last.Load(), t.cfg.Health.Evidence()
 	hit, waiting := t.onFailedNodes()
-	hit = append(hit, t.onFailedVolumes()...)
-	confirmed := t.confirmations()
-	for _, o := range slices.Concat(hit, t.remembered(last, waiting), t.ofOpenRecords(), waiting, t.waitingForMoves(), t.stuck()) {
-		o, down := t.follow(o)
+	afterFailure, stillStuck := t.remembered(last, waiting)
+
+	// If several of them name one pod, the first explains it.
+	candidates := slices.Concat(hit, t.onFailedVolumes(), afterFailure, t.ofOpenRecords(), waiting, t.waitingForMoves(), stillStuck, t.stuck())
+
+	found, confirmed := map[string]outage{}, t.confirmations()
+	for _, candidate := range candidates {
+		o, down := t.follow(candidate, evidence)
 		name := move.PodName(o.pod)
 		if _, known := found[name]; known || !down || !t.isListed(o) {
 			continue
 		}
-		earlier := last[name]
-		if earlier.kind == status.Stuck && o.before == status.PodScheduled {
-			earlier = outage{} // its wait so far had nothing to do with this failure
+
+		earlier, known := last[name]
+		if !known {
+			earlier = last[move.PodName(candidate.pod)] // The successor of a ReplicaSet's pod has another name.
 		}
-		o.since, o.wait, o.fenceTimerFrom, o.moveTimerFrom = move.Earlier(o.since, earlier.since), earlier.wait, earlier.fenceTimerFrom, earlier.moveTimerFrom
-		if o.before == "" || earlier.before == status.PodReady { // a successor that is hit before it is Ready does not lower the bar
-			o.before = earlier.before
+		if earlier.kind == status.Stuck && earlier.workloadAtFault && o.kind != status.Stuck {
+			earlier = outage{} // Its wait so far had nothing to do with this failure.
 		}
-		o.confirmed = cmp.Or(earlier.confirmed, o.confirmed, confirmed[o.node])
-		replaced := earlier.pod != nil && earlier.pod.UID != o.pod.UID
-		recovering := earlier.stayed || earlier.isSuccessor || replaced
-		hitAgain := recovering && o.isActive() && !o.stayed && !o.isSuccessor && o.kind != status.Stuck
-		o.relapsed = earlier.relapsed || hitAgain
-		stillThere := !o.gone && !earlier.wantedAt.IsZero()
-		if stillThere || o.isActive() {
-			o.wantedAt = t.cfg.Clock.Now()
-		}
+
+		o.continueFrom(earlier, t.cfg.Clock.Now())
+		o.confirmed = cmp.Or(o.confirmed, confirmed[o.node])
+		o.announced = t.isAnnounced(o, earlier, evidence)
+		o.workloadAtFault = t.isWorkloadAtFault(o)
 		found[name] = o
 	}
 	return found
+}
+
+// continueFrom adds what only the last check knows. earlier is zero if the outage is new.
+func (o *outage) continueFrom(earlier outage, now time.Time) {
+	o.since = move.Earlier(o.since, earlier.since)
+	o.confirmed = cmp.Or(earlier.confirmed, o.confirmed)
+	o.wait = earlier.wait
+	o.failingSince = earlier.failingSince
+
+	if !o.stayed {
+		o.hitAt = now
+	}
+
+	// A successor that is hit before it is Ready does not lower the bar.
+	if o.before == "" || earlier.before == status.PodReady {
+		o.before = earlier.before
+	}
+
+	stillThere := !o.gone && !earlier.wantedAt.IsZero()
+	if stillThere || o.isActive() {
+		o.wantedAt = now
+	}
+
+	o.relapsed = earlier.relapsed
+	if !o.relapsed && o.isHitAgain(earlier) {
+		o.relapsed = true
+
+		// The node was probably failing already when the pod stopped being Ready.
+		if !move.IsReady(o.pod) {
+			o.since = move.Earlier(o.since, move.Latest(move.ReadyChangedAt(o.pod), o.since.Add(-hangShowsWithin)))
+		}
+	}
+}
+
+// isHitAgain reports whether a failure has hit a pod that was still recovering from an earlier one.
+func (o *outage) isHitAgain(earlier outage) bool {
+	if earlier.pod == nil || earlier.kind == status.Stuck || o.kind == status.Stuck {
+		return false
+	}
+
+	wasRecovering := earlier.stayed || earlier.isSuccessor || earlier.pod.UID != o.pod.UID
+	return wasRecovering && o.isActive() && !o.stayed && !o.isSuccessor
 }
 
 // confirmations returns when the failure of each node, or of a volume there, was first confirmed.
@@ -86,7 +128,10 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 		}
 		f.since = move.Earlier(f.since, t.cfg.Clock.Now())
 		for _, pod := range t.podsOn(name) {
-			if silent || !move.IsReady(pod) {
+			switch {
+			case state.RuntimeHangs && !move.IsReady(pod):
+				hit = append(hit, f.noticedBy(pod, hangShowsWithin).hit(pod))
+			case silent, !move.IsReady(pod):
 				hit = append(hit, f.hit(pod))
 			}
 		}
@@ -101,7 +146,7 @@ func (t *Tracker) notReadySinceReturn() (waiting []outage) {
 	for _, pod := range t.unreadyPods(troubled) {
 		since := move.ReadyChangedAt(pod)
 		failsByItself := move.FailsProbes(pod) && !move.WaitsForMounts(pod)
-		if t.cfg.Clock.Since(since) >= returnedWithin || wasNeverReady(pod) || failsByItself {
+		if wasNeverReady(pod) || failsByItself || hasClosedGate(pod) {
 			continue
 		}
 		if state, _ := t.stateOf(pod.Spec.NodeName); state.Phase() == nodestate.Up && since.Before(state.Since) {
@@ -109,6 +154,13 @@ func (t *Tracker) notReadySinceReturn() (waiting []outage) {
 		}
 	}
 	return waiting
+}
+
+// hasClosedGate reports whether a readiness gate keeps a pod from being Ready.
+func hasClosedGate(pod *v1.Pod) bool {
+	return slices.ContainsFunc(pod.Spec.ReadinessGates, func(gate v1.PodReadinessGate) bool {
+		return kube.ConditionOf(pod, gate.ConditionType).Status != v1.ConditionTrue
+	})
 }
 
 func (t *Tracker) stateOf(name string) (state nodestate.State, heartbeat time.Time) {
@@ -174,10 +226,7 @@ func (t *Tracker) onFailedVolumes() (hit []outage) {
 			}
 			if v.Key.Everywhere() || pod.Spec.NodeName == v.Key.Node {
 				f := failure{node: pod.Spec.NodeName, kind: status.LostPath, since: v.Since, detail: move.Join(": ", "a volume fails", cmp.Or(v.Message, v.Reason))}
-				if unready := move.ReadyChangedAt(pod); !move.IsReady(pod) && unready.After(v.Since.Add(-noticedWithin)) {
-					f.since = move.Earlier(f.since, unready) // the pod notices a lost path before it is reported
-				}
-				hit = append(hit, f.hit(pod))
+				hit = append(hit, f.noticedBy(pod, noticedWithin).hit(pod))
 			}
 		}
 	}
@@ -203,28 +252,35 @@ func reportsLostVolume(pod *v1.Pod) bool {
 	})
 }
 
-// remembered returns the earlier outages that outlast their failure, until a pod has recovered.
-// A pod whose own node is back is left out while it waits for the volume of another failed node.
-func (t *Tracker) remembered(last map[string]outage, waiting []outage) (open []outage) {
+// remembered returns the earlier outages, which last until a pod has recovered: those that follow a failure, and those
+// of stuck pods. A pod whose own node is back is left out while it waits for the volume of another failed node.
+func (t *Tracker) remembered(last map[string]outage, waiting []outage) (afterFailure, stuck []outage) {
 	awaitsDetach := map[*v1.Pod]bool{}
 	for _, o := range waiting {
 		awaitsDetach[o.pod] = o.isSuccessor
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(last)) {
 		o := last[name]
-		if o.kind == status.Stuck {
-			continue // the objects show it for as long as it lasts
-		}
 		pod, err := t.pods.Pods(o.pod.Namespace).Get(o.pod.Name)
 		if o.gone = err != nil || pod.UID != o.pod.UID; !o.gone {
 			o.pod = pod
 		}
+
+		// A stuck pod keeps its time if it is replaced, so that deleting it again and again silences no page.
+		if o.kind == status.Stuck {
+			if !o.workloadAtFault {
+				stuck = append(stuck, o)
+			}
+			continue
+		}
+
 		o.stayed = o.isActive() && !o.isSuccessor
 		if !o.stayed || !awaitsDetach[o.pod] {
-			open = append(open, o)
+			afterFailure = append(afterFailure, o)
 		}
 	}
-	return open
+	return afterFailure, stuck
 }
 
 // isListed reports whether an outage is this installation's. ha-sidecar cluster also lists the pods that a dead node keeps
@@ -255,6 +311,10 @@ func (t *Tracker) owningPod(pod *v1.Pod) *v1.Pod {
 func (t *Tracker) isOurs(pv *v1.PersistentVolume) bool {
 	source := kube.CSISource(pv)
 	return source != nil && t.cfg.Drivers.Has(source.Driver) && !t.cfg.Drivers.HasSidecar(source.Driver)
+}
+
+func (t *Tracker) ourVolumesOf(pod *v1.Pod) []*v1.PersistentVolume {
+	return slices.DeleteFunc(t.reader.VolumesOf(pod), func(pv *v1.PersistentVolume) bool { return !t.isOurs(pv) })
 }
 
 // usersOf returns the active pods of a volume, by name.

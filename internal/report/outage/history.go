@@ -26,7 +26,8 @@ const (
 	// successorWithin is how long after a move a new pod counts as its successor, unless the outage was seen to
 	// last. A later pod comes from a scale-up.
 	successorWithin = 5 * time.Minute
-	writeTimeout    = 10 * time.Second
+	// recreatedWithin is how long the record of a move waits for a successor of which nothing is known, such as a Job's.
+	recreatedWithin = 30 * time.Second
 )
 
 func recordOf(pv *v1.PersistentVolume) (m status.PastMove, ok bool) {
@@ -137,42 +138,78 @@ func (t *Tracker) ofMovedPod(f failure, m status.PastMove, key, claim string) ou
 	}}
 }
 
-// completeRecords adds the times of the failure and of the recovery. known has the outages of the check before.
-func (t *Tracker) completeRecords(ctx context.Context, known map[string]outage) (err error) {
+// completeRecords adds the times of the failure and of the recovery. before has the outages of the check before, and
+// found those that last.
+func (t *Tracker) completeRecords(ctx context.Context, before, found map[string]outage) (err error) {
 	for pv, m := range t.openRecords() {
 		if t.cfg.MayWrite() {
-			err = errors.Join(err, t.completeRecord(ctx, pv, m, known))
+			err = errors.Join(err, t.completeRecord(ctx, pv, m, before, found))
 		}
 	}
 	return err
 }
 
-func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m status.PastMove, known map[string]outage) error {
+func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m status.PastMove, before, found map[string]outage) error {
 	isNew := m.Failed.IsZero()
 	if isNew {
-		f := t.failureOf(pv, m, known)
+		f := t.failureOf(pv, m, before)
 		m.Failed, m.Confirmed, m.Before = f.since.UTC(), f.confirmed.UTC(), f.before
 		for _, name := range m.Pods {
-			if o, down := known[name]; down && !o.wantedAt.IsZero() {
+			if o, down := before[name]; down && !o.wantedAt.IsZero() {
 				m.OwnerKind = ownerOf(o.pod).Kind
 			}
 		}
 	}
-	successors := t.successorsIn(m, pv, known)
-	if m.Recovered = recoveredAt(m, successors); m.Recovered.IsZero() && !isNew {
+
+	// A record that stayed open after its outage would make a later restart of the pod look like that outage.
+	successors := t.successorsIn(m, pv, before)
+	switch {
+	case t.hasOutage(pv, m, found):
+	case len(successors) > 0:
+		m.Recovered = recoveredAt(m, successors)
+	case t.cfg.Clock.Since(m.Ended) >= recreatedWithin:
+		m.Recovered = m.Ended
+		m.Unwanted = true
+	}
+	if m.Recovered.IsZero() && !isNew {
 		return nil
 	}
+
 	for _, pod := range successors {
 		m.Recreated = move.Latest(m.Recreated, pod.CreationTimestamp.UTC())
 	}
 	if at := t.attaches.timeOf(pv.Name); at.After(m.Began) {
 		m.Attached = at.UTC()
 	}
-	if err := t.writeRecord(ctx, pv, m); err != nil || m.Recovered.IsZero() {
+	if err := t.writeRecord(ctx, pv, m); err != nil {
 		return err
 	}
+
+	if !m.Recovered.IsZero() && !m.Unwanted {
+		t.reportRecovery(m, successors)
+	}
+	return nil
+}
+
+// hasOutage reports whether the outage of a move lasts.
+func (t *Tracker) hasOutage(pv *v1.PersistentVolume, m status.PastMove, found map[string]outage) bool {
+	for _, name := range m.Pods {
+		if _, down := found[name]; down {
+			return true
+		}
+	}
+	for _, o := range found {
+		if o.node == m.From && t.uses(o.pod, pv.Name) {
+			return true
+		}
+	}
+	return false
+}
+
+func (t *Tracker) reportRecovery(m status.PastMove, successors []*v1.Pod) {
 	took := m.Recovered.Sub(m.Failed)
 	t.durations.WithLabelValues(string(m.Failure)).Observe(took.Seconds())
+
 	for _, pod := range successors {
 		state := "is Ready"
 		if !move.IsReady(pod) {
@@ -181,7 +218,6 @@ func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m
 		t.cfg.Recorder.Eventf(pod, v1.EventTypeNormal, EventRecovered, "Pod %s %s on node %s, %v after the failure on node %s",
 			move.PodName(pod), state, pod.Spec.NodeName, took.Round(time.Second), m.From)
 	}
-	return nil
 }
 
 // failureOf returns the earliest known sign of a move's failure, and its confirmation.
@@ -223,7 +259,7 @@ func (t *Tracker) writeRecord(ctx context.Context, pv *v1.PersistentVolume, m st
 	if err != nil {
 		return fmt.Errorf("encoding the last move of PersistentVolume %s: %w", pv.Name, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"annotations":{%q:%q}}}`, pv.ResourceVersion, status.AnnotationLastMove, value)
 	if _, err := t.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {

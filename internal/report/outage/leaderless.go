@@ -7,11 +7,11 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/tools/pager"
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
@@ -64,11 +64,17 @@ func Read(ctx context.Context, client kubernetes.Interface, namespace string, cl
 }
 
 func fill[L runtime.Object](ctx context.Context, what string, informer cache.SharedIndexInformer, list func(context.Context, metav1.ListOptions) (L, error)) error {
-	all, err := list(ctx, metav1.ListOptions{})
+	err := pager.New(kube.Pages(list)).EachListItemWithAlloc(ctx, metav1.ListOptions{}, func(obj runtime.Object) error {
+		trimmed, err := kube.Trim(obj)
+		if err != nil {
+			return err
+		}
+		return informer.GetStore().Add(trimmed)
+	})
 	if err != nil {
 		return fmt.Errorf("listing %s: %w", what, err)
 	}
-	return meta.EachListItem(all, func(obj runtime.Object) error { return informer.GetStore().Add(obj) })
+	return nil
 }
 
 // noLeader implements Health and Failover. A node fails only by its Ready condition, since this machine's clock may be wrong.

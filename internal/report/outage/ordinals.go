@@ -5,7 +5,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 // LowerOrdinalDown returns the name of the pod that keeps a StatefulSet from recreating this one, or "".
@@ -36,14 +35,4 @@ func (t *Tracker) explainNoSuccessor(pod *v1.Pod) move.Finding {
 		f.Remedy = "bring pod " + pod.Namespace + "/" + ownerOf(pod).Name + " back first"
 	}
 	return f
-}
-
-// followsAnotherOutage reports whether a pod that is gone comes back with its owning pod, or with a lower ordinal that is
-// listed as down itself.
-func (t *Tracker) followsAnotherOutage(pod *v1.Pod) bool {
-	lower, isListed := (*t.last.Load())[pod.Namespace+"/"+t.LowerOrdinalDown(pod)]
-	if isListed && lower.kind != status.Stuck {
-		return true
-	}
-	return move.IsOwnedBy(pod, "Pod")
 }

@@ -16,8 +16,20 @@ import (
 
 // An outage ends when the pod or its successor is as well as the pod was before the failure, or when no successor is wanted.
 
-// firstReportWithin is how soon after its scheduling the kubelet reports a new pod as not Ready.
-const firstReportWithin = 5 * time.Second
+const (
+	// firstReportWithin is how soon after its scheduling the kubelet reports a new pod as not Ready.
+	firstReportWithin = 5 * time.Second
+	// soundAfter is how long a node must have worked since its failure to count as sound.
+	soundAfter = 5 * time.Minute
+)
+
+// noticedBy dates a failure back to when it made a pod unready, if that was shortly before the failure was reported.
+func (f failure) noticedBy(pod *v1.Pod, within time.Duration) failure {
+	if unready := move.ReadyChangedAt(pod); !move.IsReady(pod) && unready.After(f.since.Add(-within)) {
+		f.since = move.Earlier(f.since, unready)
+	}
+	return f
+}
 
 // hit returns the outage of a pod that the failure has hit.
 func (f failure) hit(pod *v1.Pod) outage {
@@ -49,27 +61,66 @@ func isAsWell(pod *v1.Pod, before status.PodState) bool {
 	case status.PodScheduled:
 		return pod.Spec.NodeName != ""
 	default:
-		return move.IsReady(pod) || !move.WaitsForMounts(pod)
+		hasStarted := !move.WaitsForMounts(pod) && waitingSince(pod).IsZero()
+		return move.IsReady(pod) || hasStarted
 	}
 }
 
-// follow passes an outage on to the pod's successor, and reports whether it lasts.
-func (t *Tracker) follow(o outage) (_ outage, down bool) {
+// follow passes an outage on to the pod's successor, and reports whether it lasts. It alone decides that: for the
+// tracker, for the record of a move, and for a command that finds no leader.
+func (t *Tracker) follow(o outage, evidence volume.NodeEvidence) (_ outage, down bool) {
+	o.runsTwice = false
 	if o.isActive() {
-		recovers := o.isSuccessor || o.stayed
-		return o, !recovers || !isAsWell(o.pod, o.before) || t.isCutOff(o.pod)
+		return o.onItsNode(), t.isStillDown(o)
 	}
+
 	successors := t.successorsOf(o)
 	if len(successors) == 0 {
-		return o, t.needsSuccessor(o)
+		// Without a failure, nothing shows that a missing pod is more than a scale-down.
+		hasLeft := o.kind == status.Stuck && o.gone
+		return o, !hasLeft && t.needsSuccessor(o)
+	}
+	if t.runsTwice(o, successors, evidence) {
+		o.runsTwice = true
+		return o, true
 	}
 	for _, pod := range successors {
 		if !isAsWell(pod, o.before) {
-			return outage{failure: o.failure, pod: pod, isSuccessor: true}, !t.hasRecovered(pod, o.since)
+			return outage{failure: o.failure, pod: pod, isSuccessor: true}.onItsNode(), !t.hasRecovered(pod, o.since)
 		}
 	}
+
 	// The Ready pods may be the other replicas on a shared claim.
 	return o, move.IsOwnedBy(o.pod, "ReplicaSet") && t.lacksReplicas(o.pod)
+}
+
+// onItsNode names the node of a stuck pod, which may have changed. Any other outage keeps the node of its failure.
+func (o outage) onItsNode() outage {
+	if o.kind == status.Stuck {
+		o.node = o.pod.Spec.NodeName
+	}
+	return o
+}
+
+// isStillDown reports whether the outage of a pod that has not ended lasts.
+func (t *Tracker) isStillDown(o outage) bool {
+	recovers := o.isSuccessor || o.stayed || o.kind == status.Stuck
+	if !recovers || !isAsWell(o.pod, o.before) || t.isCutOff(o.pod) {
+		return true
+	}
+
+	// A program that is not Ready is at fault itself only on a sound node. One that has just been away may fail again.
+	isInDoubt := o.stayed && o.kind == status.DeadNode && o.before == status.PodStarted && !move.IsReady(o.pod)
+	return isInDoubt && t.cfg.Clock.Since(o.hitAt) < soundAfter
+}
+
+// runsTwice reports whether Kubernetes has started a second writer beside a pod whose machine still shows life.
+func (t *Tracker) runsTwice(o outage, successors []*v1.Pod, evidence volume.NodeEvidence) bool {
+	_, isAlive := evidence.Alive[o.pod.Spec.NodeName]
+	if o.gone || !isAlive || t.isCutOff(o.pod) {
+		return false
+	}
+	return slices.ContainsFunc(successors, move.HasStarted) && t.reader.FateOf(o.pod).SecondWriter
 }
 
 // isCutOff reports whether a network fence keeps a pod's node from one of its volumes. The pod may still be Ready.
@@ -99,29 +150,4 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 	}
 	// An older pod that shares the claim replaces nothing.
 	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return pod.CreationTimestamp.Before(&o.pod.CreationTimestamp) })
-}
-
-// isEndedByKubernetes reports whether a pod gets past a dead node without ha-sidecar. Kubernetes evicts a pod after five
-// minutes, which helps a ReplicaSet on a share. It detaches a volume by force six minutes after its last pod is gone.
-func (t *Tracker) isEndedByKubernetes(o *outage) bool {
-	state, _ := t.stateOf(o.node)
-	if state.Ready() || o.kind != status.DeadNode {
-		return false
-	}
-
-	// A Node that was deleted while it was Ready gets no fence, so a broken attacher would show only after those six minutes.
-	if state.Deleted() && o.isSuccessor {
-		return false
-	}
-
-	volumes := t.reader.VolumesOf(o.pod)
-	if o.isSuccessor {
-		return !slices.ContainsFunc(t.podsOn(o.node), func(old *v1.Pod) bool {
-			return !kube.Finished(old) && slices.ContainsFunc(volumes, func(pv *v1.PersistentVolume) bool { return t.uses(old, pv.Name) })
-		})
-	}
-	needsDetach := func(pv *v1.PersistentVolume) bool {
-		return volume.Exclusive(pv) && t.attachmentOf(pv.Name, o.node) != nil
-	}
-	return move.IsReplacedByKubernetes(o.pod) && !slices.ContainsFunc(volumes, needsDetach)
 }

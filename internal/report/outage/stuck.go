@@ -7,6 +7,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
@@ -23,7 +24,7 @@ const (
 
 // stuck returns the pods that cannot start or stop, whether or not a failure is known.
 func (t *Tracker) stuck() (stuck []outage) {
-	for _, pod := range t.unreadyPods(troubled) {
+	for _, pod := range slices.Concat(t.unreadyPods(troubled), t.unreadyPods(unscheduled)) {
 		if since := waitingSince(pod); isService(pod) && !since.IsZero() && t.cfg.Clock.Since(since) >= startsWithin {
 			stuck = append(stuck, outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: since}, pod: pod})
 		}
@@ -54,16 +55,6 @@ func stoppedAt(pod *v1.Pod) time.Time {
 	return at
 }
 
-// waitingSince is zero once a scheduled pod has its volumes and its sandbox. What fails after that is its own program.
-func waitingSince(pod *v1.Pod) time.Time {
-	sandbox := kube.ConditionOf(pod, v1.PodReadyToStartContainers)
-	unreported := sandbox.Status == "" && pod.Status.Phase == v1.PodPending
-	if sandbox.Status != v1.ConditionFalse && !unreported {
-		return time.Time{}
-	}
-	return move.Latest(pod.CreationTimestamp.Time, kube.ConditionOf(pod, v1.PodScheduled).LastTransitionTime.Time, sandbox.LastTransitionTime.Time)
-}
-
 // explainStart reports what a scheduled pod waits for.
 func (t *Tracker) explainStart(pod *v1.Pod) explanation {
 	node := pod.Spec.NodeName
@@ -79,36 +70,51 @@ func (t *Tracker) explainStart(pod *v1.Pod) explanation {
 		if va != nil && va.Status.Attached && va.DeletionTimestamp == nil {
 			continue
 		}
+		if others := t.attachmentsOf(pv.Name); va == nil && len(others) > 0 && t.reader.GivesToOneNode(pv) {
+			e.why = t.explainOtherAttachment(pod, others[0])
+			return e
+		}
+
 		detail := fmt.Sprintf("the pod waits for PersistentVolume %s to be attached to node %s", pv.Name, node)
 		if va != nil && va.Status.AttachError != nil {
-			e.uncertain = true
+			e.failing = true
 			detail += ": " + text.Truncate(va.Status.AttachError.Message, maxQuote)
 		}
-		// A rolling update of a ReadWriteOnce claim waits for a pod that works.
-		e.ofWorkload = va == nil && slices.ContainsFunc(t.usersOf(pv), move.Runs)
 		return e.because(move.AwaitingAttach, detail)
 	}
+	// A working kubelet reports a pod at once, even before its volumes are attached.
 	if len(pod.Status.ContainerStatuses) == 0 {
-		e.uncertain = true // a working kubelet reports a pod at once, even before its volumes are attached
 		return e.because(move.AwaitingKubelet, "the kubelet of node "+node+" has not begun to start the pod")
 	}
-	e.ofWorkload = !move.HasStarted(pod) // as with a missing Secret
+	if !move.WaitsForMounts(pod) {
+		return e.because(move.CannotStart, "the pod has its volumes, and waits for an image or for node "+node+" to start a container")
+	}
 	return e.because(move.CannotStart, "the pod waits for a mount, its sandbox or its image on node "+node)
+}
+
+// explainOtherAttachment explains a pod whose volume is attached to another node.
+func (t *Tracker) explainOtherAttachment(pod *v1.Pod, va *storagev1.VolumeAttachment) move.Finding {
+	f := explainDetach(va).why
+	f.Reason = move.AwaitingAttach
+	if t.waitsForWorkingPod(pod) {
+		f.Detail = "another pod works with the volume on node " + va.Spec.NodeName + ", and only one node can have it"
+		f.Remedy = "give each pod a claim of its own; for the update of a Deployment, use the strategy Recreate"
+	}
+	return f
 }
 
 // explainStop reports why a pod that has ended, or should have, has no successor.
 func (t *Tracker) explainStop(o *outage) explanation {
 	e := explanation{step: status.Deleting}
 	switch pod := o.pod; {
-	case move.IsForced(pod) && len(pod.Finalizers) > 0:
-		e = e.because(move.Finalizers, "the old pod has no successor, and is kept by its finalizers "+text.Names(pod.Finalizers))
-		e.why.Until, e.final = stoppedAt(pod).Add(stopsWithin), true
-		return e
-	case o.kind == status.Stuck:
-		e.since = o.since
+	case move.IsForced(pod) && len(pod.Finalizers) > 0 && t.cannotStop(pod):
+		e.final = true
+		return e.because(move.Finalizers, "the old pod has no successor, and is kept by its finalizers "+text.Names(pod.Finalizers))
+	case o.kind == status.Stuck && t.cannotStop(pod):
+		e.since = stoppedAt(pod)
 		return e.because(move.AwaitingKubelet, "the pod's grace period is over, and the kubelet of node "+o.node+" has not stopped it")
 	case pod.DeletionTimestamp == nil:
-		e.uncertain = true
+		e.failing = true
 		return e.because(move.NoSuccessor, "the pod has ended, and "+describeOwner(pod)+" has created no successor")
 	}
 	return e.because(move.StepDeleting, "the old pod is still there, and has no successor")

@@ -1,16 +1,18 @@
 // Package outage finds the covered pods that are down now. Pods, nodes and health reports decide that; the controllers
 // only explain it. No move depends on this package.
 //
-//	tracker.go  remembers failures whose pods are gone, and when each wait began
-//	troubled.go keeps the few nodes and pods that may be in an outage, so that nothing else is visited
-//	find.go     finds the pods that a failure has hit, and their successors
-//	stuck.go    finds the pods that cannot start or stop, without any known failure
-//	recovery.go has the rule for when an outage ends
-//	owners.go   decides whether a pod that has ended needs a successor
-//	explain.go  adds the step, and what it waits for
-//	blocked.go  decides whether that needs a person, and adds the next step or the way out
-//	advice.go   finds the nodes where confirm-off or a reboot would fail or do harm
-//	history.go  completes the record of a move when the successor is Ready, with the times of attaches.go
+//	tracker.go     remembers failures whose pods are gone, and when each wait began
+//	troubled.go    keeps the few nodes and pods that may be in an outage, so that nothing else is visited
+//	find.go        finds the pods that a failure has hit, and their successors
+//	stuck.go       finds the pods that cannot start or stop, without any known failure
+//	containers.go  tells a pod that waits for its node from one that waits for its program
+//	recovery.go    has the rule for when an outage ends
+//	owners.go      decides whether a pod that has ended needs a successor
+//	explain.go     adds the step, and what it waits for; waits.go adds the deadline of that wait
+//	pager.go       has the rules for when an outage pages, with the facts of maintenance.go and workload.go
+//	describe.go    words the outage, and adds the next step or the way out
+//	advice.go      finds the nodes where confirm-off or a reboot would fail or do harm
+//	history.go     completes the record of a move when its outage has ended, with the times of attaches.go
 //
 // leaderless.go runs all this once, for a command that finds no leader.
 package outage
@@ -47,7 +49,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-const interval = 2 * time.Second
+const (
+	interval       = 2 * time.Second
+	requestTimeout = 10 * time.Second
+)
 
 // Health knows what fails.
 type Health interface {
@@ -103,13 +108,14 @@ type Tracker struct {
 	// undetected is the wait of a pod on a failed node whose move is not known.
 	undetected move.Reason
 
-	allPodsOn, controlPlanePods kube.Index[v1.Pod]
-	podsOn, podsOfClaim         kube.Index[v1.Pod]
-	attachmentsOn               kube.Index[storagev1.VolumeAttachment]
-	recorded                    kube.Index[v1.PersistentVolume]
-	durations                   *metrics.HistogramVec
+	allPodsOn, controlPlanePods  kube.Index[v1.Pod]
+	podsOn, podsOfClaim          kube.Index[v1.Pod]
+	attachmentsOn, attachmentsOf kube.Index[storagev1.VolumeAttachment]
+	recorded                     kube.Index[v1.PersistentVolume]
+	durations                    *metrics.HistogramVec
 	// last has the outages of the last check, by pod. Only Run replaces it, so that asking changes nothing.
-	last atomic.Pointer[map[string]outage]
+	last           atomic.Pointer[map[string]outage]
+	missingObjects atomic.Pointer[missingObjects]
 }
 
 // outage is a pod that is down.
@@ -120,16 +126,19 @@ type outage struct {
 	gone, isSuccessor bool
 	// stayed is true if the failure has ended, and the pod was not moved.
 	stayed bool
+	// hitAt is when the failure was last seen to last.
+	hitAt time.Time
 	// relapsed is true if the failure has hit the pod, or its successor, again before either was Ready.
 	relapsed bool
+	// runsTwice is true if the pod may still write a volume on which Kubernetes has started its successor.
+	runsTwice bool
 	// wantedAt is when the pod was last seen. It is zero if the pod had ended before the outage was found.
 	wantedAt time.Time
 	wait     status.Wait
-	// fenceTimerFrom is when the pod last waited for something other than its fence. The fence gets retryTime from then.
-	fenceTimerFrom time.Time
-	// moveTimerFrom is when the pod last had a wait that is expected to be long, or else when this leader found the
-	// outage. The remaining steps get fenceDueAfter from then.
-	moveTimerFrom time.Time
+	// failingSince is since when the step has been failing, or zero.
+	failingSince time.Time
+	// announced is true if maintenance explains the outage, and workloadAtFault if the pod's own spec or program does.
+	announced, workloadAtFault bool
 }
 
 func (o *outage) isActive() bool { return !o.gone && isActive(o.pod) }
@@ -159,7 +168,8 @@ func New(cfg Config) (*Tracker, error) {
 		attaches:    attaches{at: map[string]time.Time{}}, undetected: move.Unconfirmed,
 	}
 	t.last.Store(&map[string]outage{})
-	var errs [14]error
+	t.missingObjects.Store(&missingObjects{})
+	var errs [15]error
 	t.podsOn, errs[0] = kube.NewIndex(pods, byNode, indexStatefulPod)
 	t.podsOfClaim, errs[1] = kube.PodsByClaim(pods)
 	t.attachmentsOn, errs[2] = kube.NewIndex(attachments, byNode, func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })
@@ -174,6 +184,7 @@ func New(cfg Config) (*Tracker, error) {
 	_, errs[11] = attachments.AddEventHandler(kube.OnChange(t.noteAttach))
 	t.allPodsOn, errs[12] = kube.PodsByNode(pods)
 	t.controlPlanePods, errs[13] = kube.NewIndex(pods, "ha-sidecar/outage/control-plane", controlplane.IndexPod)
+	t.attachmentsOf, errs[14] = kube.AttachmentsBySource(attachments)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("creating the tracker of outages: %w", err)
 	}
@@ -193,7 +204,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 		}
 		// A panic must not end a process that moves pods.
 		if err := runner.Recover(klog.FromContext(ctx), nil, func() error { return t.check(ctx) }); err != nil {
-			klog.FromContext(ctx).V(2).Info("Failed to complete the history of moves, retrying", "err", err)
+			klog.FromContext(ctx).V(2).Info("Failed to read events or to complete the history of moves, retrying", "err", err)
 		}
 	}
 }
@@ -202,7 +213,9 @@ func (t *Tracker) check(ctx context.Context) error {
 	found := t.find()
 	t.explainAll(found)
 	t.attaches.forgetBefore(t.cfg.Clock.Now().Add(-unknownOwnerFor))
-	return t.completeRecords(ctx, *t.last.Swap(&found))
+	before := *t.last.Swap(&found)
+
+	return errors.Join(t.completeRecords(ctx, before, found), t.readMissingObjects(ctx, found))
 }
 
 // Now returns the outages, the oldest first, and the waits of their moves by pod.

@@ -17,6 +17,7 @@ import (
 const (
 	troubled    = "troubled"
 	terminating = "terminating"
+	unscheduled = "unscheduled"
 )
 
 func indexUnreadyNode(node *v1.Node) []string {
@@ -28,6 +29,8 @@ func indexUnreadyNode(node *v1.Node) []string {
 
 func indexUnreadyPod(pod *v1.Pod) []string {
 	switch {
+	case kube.Unschedulable(pod) && isActive(pod) && len(kube.ClaimNames(pod)) > 0:
+		return []string{unscheduled}
 	case len(indexStatefulPod(pod)) == 0:
 		return nil
 	case pod.DeletionTimestamp != nil:

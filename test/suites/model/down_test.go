@@ -131,26 +131,25 @@ func TestPodThatCannotMountIsDownBeforeThatIsConfirmed(t *testing.T) {
 	})
 }
 
-func TestPodIsBlockedInTimeForTheAlertWhileTheAgentHangs(t *testing.T) {
-	for _, changeAt := range []time.Duration{0, 30 * time.Second, 80 * time.Second} {
-		t.Run(fmt.Sprint("next leader at ", changeAt), func(t *testing.T) {
-			play(t, setup{}, func(w *world) {
-				w.do(func() { w.devices["n0"] = hangs })
-				w.cut("n0")
-				if w.run(changeAt); changeAt > 0 {
-					w.changeLeaderAndRun(0)
-				}
-				w.run(90*time.Second - changeAt)
-				for range 6 {
-					if !strings.Contains(string(must(w.leader.get("/metrics"))), `ha_sidecar_pods_down{blocked="true"`) {
-						w.t.Errorf("no gauge shows the blocked pod: %+v", w.outageOfDatabase())
-					}
-					w.run(15 * time.Second)
-				}
-				w.wantGauge("ha_sidecar_power_offs_last_hour", 0)
-			})
-		})
-	}
+func TestAgentThatHangsPagesAtTheDeadlineOfItsFence(t *testing.T) {
+	play(t, setup{}, func(w *world) {
+		w.do(func() { w.devices["n0"] = hangs })
+		w.cut("n0")
+		w.awaitPage(2 * time.Minute)
+		w.wantPageFor(90*time.Second, func() { w.wantMention(string(must(w.leader.get("/metrics"))), `ha_sidecar_pods_down{blocked="true"`) })
+		w.wantGauge("ha_sidecar_power_offs_last_hour", 0)
+	})
+}
+
+func TestNoChangeOfLeaderDelaysThePageBeyondFiveMinutes(t *testing.T) {
+	play(t, setup{}, func(w *world) {
+		w.do(func() { w.devices["n0"] = hangs })
+		w.cut("n0")
+		for range 6 {
+			w.changeLeaderAndRun(50 * time.Second)
+		}
+		w.awaitPage(0)
+	})
 }
 
 func TestDelayOfThePowerFileBlocksNoPod(t *testing.T) {

@@ -62,18 +62,15 @@ func (w *world) wantOnlyEvictions(want int) {
 	})
 }
 
-func TestPodThatCannotMountStaysByDefaultAndPagesAfterFiveMinutes(t *testing.T) {
+func TestPodThatCannotMountStaysByDefaultAndPages(t *testing.T) {
 	play(t, withEachFence["detach"], func(w *world) {
 		w.do(func() {
 			w.failMountsOf(loginFails, "n4")
 			w.addWorkload("db-new", "n4", blockDriver)
 		})
 
-		w.run(290 * time.Second)
-		w.wantMention(w.status().Instance.Outages, "MountFails", "iSCSI login", "kubectl cordon n4 && kubectl delete pod -n ns db-new", "Pages:false")
-
-		w.run(20 * time.Second)
-		w.wantMention(w.status().Instance.Outages, "Pages:true")
+		w.awaitPage(pagesWithin)
+		w.wantMention(w.status().Instance.Outages, "MountFails", "iSCSI login", "kubectl cordon n4 && kubectl delete pod -n ns db-new")
 
 		w.run(15 * time.Minute)
 		w.wantOnlyEvictions(0)

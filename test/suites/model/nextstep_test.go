@@ -42,7 +42,7 @@ func TestFailoverThatGoesWellHasANextStepAndNoRemedy(t *testing.T) {
 				for range 90 {
 					w.run(time.Second)
 					for _, o := range w.status().Instance.Outages {
-						if seen++; o.Next == "" || o.NextBy.Before(time.Now()) || o.Remedy+o.Command != "" {
+						if seen++; o.Next == "" || !o.NextBy.IsZero() || o.Blocked || o.Remedy+o.Command != "" {
 							t.Fatalf("the outage is %+v", o)
 						}
 					}
@@ -105,23 +105,24 @@ func TestPodThatToleratesTheHoldIsNotProtected(t *testing.T) {
 func TestNoProgressIsPromisedToAPodThatNeedsAPerson(t *testing.T) {
 	detach := setup{detachFence: true, noPower: true}
 	for name, c := range map[string]struct {
-		setup setup
-		cause func(*world, *machine)
+		setup       setup
+		cause       func(*world, *machine)
+		pagesWithin time.Duration
 	}{
-		"its node is cordoned": {setup{}, func(w *world, m *machine) { w.editNode(m.name, cordon) }},
-		"its attach fails":     {detach, func(w *world, _ *machine) { w.attacher.publishFails = true }},
+		"its node is cordoned": {setup{}, func(w *world, m *machine) { w.editNode(m.name, cordon) }, 9 * time.Minute},
+		"its attach fails":     {detach, func(w *world, _ *machine) { w.attacher.publishFails = true }, scrapeEvery},
 		"it tolerates the hold": {detach, func(w *world, _ *machine) {
 			w.editWorkload("db-1", func(pod *v1.Pod) { pod.Spec.Tolerations = toleratesNoSchedule })
-		}},
+		}, 2 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, c.setup, func(w *world) {
 				w.each(func(m *machine) { c.cause(w, m); isolate(m) }, "n1")
-				w.run(70 * time.Second)
+				w.run(95 * time.Second) // A step that has failed for less than 30 s is still on time.
 				if o := w.outageOf("db-1"); o.Name == "" || o.Next != "" {
 					t.Errorf("the outage is %+v", o)
 				}
-				w.awaitPage(2 * time.Minute)
+				w.awaitPage(c.pagesWithin)
 			})
 		})
 	}

@@ -90,7 +90,7 @@ func TestSuccessorThatIsWorseThanItsPredecessorPages(t *testing.T) {
 	})
 }
 
-func TestOutageThatEndsByItselfDoesNotPage(t *testing.T) {
+func TestShortOrAnnouncedOutageDoesNotPage(t *testing.T) {
 	for name, c := range map[string]struct {
 		setup setup
 		event func(*world)
@@ -121,11 +121,10 @@ func TestOutageThatEndsByItselfDoesNotPage(t *testing.T) {
 	}
 }
 
-func TestWaitThatAUserHasChosenPagesAfterTenMinutes(t *testing.T) {
+func TestWaitThatAUserHasChosenPagesAfterFiveMinutes(t *testing.T) {
 	play(t, setup{file: oneDevice + "delay: 30m"}, func(w *world) {
 		w.each(hangKubelet, "n1")
-		w.wantNoPageFor(9 * time.Minute)
-		w.awaitPage(time.Minute + scrapeEvery)
+		w.wantFirstPageAfter(5 * time.Minute)
 	})
 }
 
@@ -212,7 +211,7 @@ func TestNoSuccessorIsPromisedForACompletedPod(t *testing.T) {
 			w.editPod("db-4", func(pod *v1.Pod) { pod.Status.Phase = v1.PodSucceeded })
 			w.shutDown(m)
 		}, "n4")
-		w.run(30 * time.Second)
+		w.run(70 * time.Second) // The failure shows after 40 s, and a step is on time for 30 s.
 		for range 12 {
 			if w.run(10 * time.Second); w.outageOf("db-4").Name == "" || w.outageOf("db-4").Next != "" {
 				t.Fatalf("the outage is %+v", w.outageOf("db-4"))
@@ -229,7 +228,7 @@ func TestPodThatWaitsForADetachFromItsOwnNodePages(t *testing.T) {
 			w.forceDelete("db-4")
 			w.editAttachment("db-4", func(va *storagev1.VolumeAttachment) { va.DeletionTimestamp = new(metav1.Now()) })
 		}, "n4")
-		w.awaitPage(pagesWithin)
+		w.awaitPage(5*time.Minute + scrapeEvery)
 		w.wantDown("db-4", "the log of the driver's attacher")
 	})
 }

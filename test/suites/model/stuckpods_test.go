@@ -58,10 +58,10 @@ func TestPodIsDownWithoutAKnownFailure(t *testing.T) {
 				if got := w.readWithoutLeader(); len(got) != 1 || got[0].Name != "db-4" || got[0].Reason != c.reason {
 					t.Errorf("without a leader, the outages are %+v", got)
 				}
-				// Without the kubelet's events, the failing mount of a new pod looks like a missing Secret.
-				if w.run(2 * time.Minute); w.pages() == (name == "its mount fails") || !w.outageOf("db-4").Blocked {
+				if w.run(2 * time.Minute); !w.outageOf("db-4").Blocked {
 					t.Errorf("the outage is %+v", w.outageOf("db-4"))
 				}
+				w.awaitPage(2*time.Minute + 30*time.Second) // A pod that does not stop has had its grace period first.
 			})
 		})
 	}

@@ -24,7 +24,7 @@ func TestWhenTheWaitOfAMoveIsOverdue(t *testing.T) {
 		"a retry is no end":      {"Fencing", "Fencing", now.Add(time.Second), true},
 	} {
 		o := &outage{pod: &v1.Pod{}, wait: status.Wait{Reason: c.before, Since: now.Add(-time.Hour)}}
-		w := Complete(nextWait(o, status.Outage{Reason: c.reason}, c.end, now), move.Subject{})
+		w := Complete(o.nextWait(explanation{why: move.Finding{Reason: move.Reason(c.reason), Until: c.end}}, now), move.Subject{})
 		if IsOverdue(w, now) != c.want {
 			t.Errorf("%s: the wait is %+v, want overdue %v", name, w, c.want)
 		}

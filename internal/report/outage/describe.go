@@ -1,0 +1,103 @@
+package outage
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// This file decides what status shows for a pod that is down. While the move is on time, that is its step. Otherwise
+// the outage is blocked, and has a remedy.
+
+// failsAfter is how long a step may keep failing and still count as on time.
+const failsAfter = 30 * time.Second
+
+// waitOut is the remedy of a wait that has none of its own, because ha-sidecar goes on at its deadline.
+const waitOut = "ha-sidecar goes on by itself after this wait, so ask status again then; meanwhile, check the node and its path to the storage"
+
+// nextSteps maps each step to the one that follows it if all goes well.
+var nextSteps = map[status.Step]string{
+	status.Detecting: "the failure is confirmed, and the move begins",
+	status.Waiting:   "the pod leaves its node",
+	status.Holding:   "the pod leaves its node",
+	status.Evicting:  "the pod stops, and gets a successor",
+	status.Fencing:   "the fence is in place, and the pod gets a successor",
+	status.Deleting:  "the pod gets a successor",
+	status.Detaching: "the volume is attached to the successor's node",
+	status.Starting:  "the pod starts",
+}
+
+// observe notes since when the outage has had its wait, and since when its step has been failing.
+func (o *outage) observe(e explanation, subject move.Subject, now time.Time) {
+	o.wait = Complete(o.nextWait(e, now), subject)
+	if e.cause.Reason != "" {
+		o.wait.Remedy = e.cause.RemedyFor(subject)
+	}
+
+	if e.isFailing() {
+		o.failingSince = cmp.Or(o.failingSince, now)
+	} else {
+		o.failingSince = time.Time{}
+	}
+}
+
+// stays reports whether the pod is not going to be moved as things stand.
+func (o *outage) stays(e explanation, now time.Time) bool {
+	why := e.shown()
+	if why.Effect() != move.Delays || why.Reason == move.BreakerOpen || why.Reason == move.BreakerHalfOpen {
+		return true
+	}
+
+	// Without a failure there is no move whose step could fail, and an ordinary start often has errors for a while.
+	if o.kind == status.Stuck {
+		return false
+	}
+
+	// A step that hangs gives no error, so it counts as failing at its deadline.
+	hangs := IsOverdue(o.wait, now) || e.detachHangs
+	keepsFailing := !o.failingSince.IsZero() && now.Sub(o.failingSince) >= failsAfter
+	return hangs || keepsFailing
+}
+
+// describe returns the outage as status shows it.
+func (t *Tracker) describe(o *outage, e explanation, subject move.Subject, now time.Time) status.Outage {
+	why := e.shown()
+	out := status.Outage{
+		Namespace: o.pod.Namespace, Name: o.pod.Name, Claims: claimNames(o.pod), Node: o.node, Failure: o.kind, Since: o.since,
+		Step: e.step, Reason: string(why.Reason), Message: why.Explanation(), LastError: e.shownError(),
+	}
+
+	pod := downPod{downFor: now.Sub(o.since), stays: o.stays(e, now), inMaintenance: o.announced, workloadAtFault: o.workloadAtFault}
+	if o.announced {
+		fate := t.reader.FateOf(o.pod)
+		pod.secondWriterSoon = fate.SecondWriter && fate.After < pageInMaintenanceAfter
+	}
+	out.Pages = pod.pages()
+	out.Blocked = out.Pages || pod.stays || IsOverdue(o.wait, now)
+
+	if then := why.Reason.Deadline().Then; then != "" && why.Until.After(now) {
+		out.Next = then
+		out.NextBy = why.Until
+	}
+	if out.Blocked {
+		t.addWayOut(&out, o, e, subject)
+	} else if o.kind != status.Stuck && !o.workloadAtFault {
+		out.Next = cmp.Or(out.Next, nextSteps[e.step])
+	}
+	return out
+}
+
+// addWayOut adds the remedy of a blocked outage, and its command if there is one.
+func (t *Tracker) addWayOut(out *status.Outage, o *outage, e explanation, subject move.Subject) {
+	why := e.shown()
+	if next := e.nextObstacle; next.Reason != "" && next.Reason != why.Reason {
+		out.Message += ". Also, " + next.Explanation()
+		out.Remedy, out.Command = why.WayOutWith(next, subject, o.pod)
+	} else {
+		out.Remedy, out.Command = why.WayOut(subject, o.pod)
+	}
+
+	out.Remedy = move.NameClasses(cmp.Or(out.Remedy, waitOut), t.ourVolumesOf(o.pod))
+}

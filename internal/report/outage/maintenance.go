@@ -1,0 +1,54 @@
+package outage
+
+import (
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// foundWithin is the age up to which a new outage shows what was true before its node went down. A new leader that
+// finds an older one cannot tell whether the cordon came first, so it pages as if it had not.
+const foundWithin = time.Minute
+
+// isAnnounced reports whether maintenance explains an outage. earlier is the same outage at the last check, or zero.
+func (t *Tracker) isAnnounced(o, earlier outage, evidence volume.NodeEvidence) bool {
+	isNew := earlier.pod == nil
+	isYoung := t.cfg.Clock.Since(o.since) < foundWithin
+	switch {
+	case earlier.announced:
+		return earlier.node == o.node || o.kind == status.Stuck
+	case o.kind == status.Stuck: // A drain leaves a pod without a node if no other one fits.
+		return o.pod.Spec.NodeName == "" && t.reader.AnyNode(func(node *v1.Node) bool { return node.Spec.Unschedulable })
+	case o.kind != status.DeadNode:
+		return false
+	case evidence.IsRebooting(o.node):
+		return isNew || isYoung
+	}
+
+	// A cordon or a pause after the failure is a reaction to it, and must not delay the page.
+	return isNew && isYoung && t.isCordonedOrPaused(o)
+}
+
+func (t *Tracker) isCordonedOrPaused(o outage) bool {
+	node, err := t.nodes.Get(o.node)
+	if err != nil {
+		return false
+	}
+	if _, paused := kube.Paused(node); paused || node.Spec.Unschedulable {
+		return true
+	}
+
+	return slices.ContainsFunc(t.ourVolumesOf(o.pod), func(pv *v1.PersistentVolume) bool {
+		driver := t.reader.Driver(kube.CSISource(pv).Driver)
+		if driver == nil {
+			return false
+		}
+		_, paused := kube.Paused(driver)
+		return paused
+	})
+}

@@ -1,0 +1,268 @@
+package model
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// This file has one scenario for each rule of the pager, and for each kind of outage that it must not miss.
+
+// wantFirstPageAfter checks that the pager is silent until shortly before a time, and fires by then. An outage counts
+// from the node's last heartbeat.
+func (w *world) wantFirstPageAfter(d time.Duration) {
+	w.t.Helper()
+	w.wantNoPageFor(d - 2*scrapeEvery)
+	w.awaitPage(2*scrapeEvery + renewInterval)
+}
+
+// wantPageFor checks that the pager has a cause throughout a time, and calls check at each scrape.
+func (w *world) wantPageFor(d time.Duration, check func()) {
+	w.t.Helper()
+	for end := time.Now().Add(d); time.Now().Before(end); w.run(scrapeEvery) {
+		if !w.hasCauseToPage() {
+			w.t.Fatalf("the page has ended: %+v", w.status().Instance.Outages)
+		}
+		check()
+	}
+}
+
+func TestOnlyMaintenanceThatWasAnnouncedDelaysThePage(t *testing.T) {
+	cordonNode := func(w *world, m *machine) { w.editNode(m.name, cordon) }
+	pause := func(w *world, m *machine) { w.annotate(m.name, volume.AnnotationPaused, "true") }
+	nothing := func(*world, *machine) {}
+	for name, c := range map[string]struct {
+		before, after func(*world, *machine)
+		pagesAfter    time.Duration
+	}{
+		"no maintenance":      {nothing, nothing, 90 * time.Second},
+		"a cordon before":     {cordonNode, nothing, 10 * time.Minute},
+		"a pause before":      {pause, nothing, 10 * time.Minute},
+		"a graceful shutdown": {func(w *world, m *machine) { w.shutDownGracefully(m, reportsShutdown) }, nothing, 10 * time.Minute},
+		"a cordon after":      {nothing, cordonNode, 90 * time.Second},
+		"a pause after":       {nothing, pause, 90 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, setup{noPower: true}, func(w *world) {
+				w.run(time.Minute)
+				w.each(func(m *machine) { c.before(w, m) }, "n1")
+				w.run(3 * time.Second)
+				w.each(isolate, "n1")
+				w.run(45 * time.Second)
+				w.each(func(m *machine) { c.after(w, m) }, "n1")
+				w.wantFirstPageAfter(c.pagesAfter - 45*time.Second)
+			})
+		})
+	}
+}
+
+func withFileUser(s setup) setup {
+	s.prepare = func(w *world) { w.addFileUser("notes", "n4") }
+	return s
+}
+
+func TestSecondWriterPagesBeforeItStartsAndWhileItRuns(t *testing.T) {
+	for name, before := range map[string]func(*v1.Node){"without warning": func(*v1.Node) {}, "in maintenance": cordon} {
+		t.Run(name, func(t *testing.T) {
+			play(t, withFileUser(onlyDetach), func(w *world) {
+				w.do(func() { w.keepWorkloads("notes") })
+				w.do(func() { w.editNode("n4", before) })
+				w.run(time.Minute)
+
+				w.each(stopKubelet, "n4")
+				w.awaitPage(5 * time.Minute)
+				w.await("one pod writes", 0, func() bool { return len(w.writersOf("notes")) == 1 })
+
+				w.await("two pods write", 6*time.Minute, func() bool { return len(w.writersOf("notes")) == 2 })
+				w.run(5 * time.Second)
+				w.wantPageFor(10*time.Minute, func() {})
+				w.wantMention(w.status().Instance.Outages, "SecondWriter", "scale the workload to zero")
+
+				w.each(func(m *machine) { m.ailments = ailments{} }, "n4")
+				w.await("one pod writes", time.Minute, w.allRun)
+				w.run(3 * time.Minute)
+				w.wantNoPageFor(time.Minute)
+			})
+		})
+	}
+}
+
+func TestReadyNodeThatStartsNoPodPages(t *testing.T) {
+	for name, fault := range map[string]func(*machine){"cgroups": failCgroups, "sandboxes": failSandboxes, "a stall": stallKubelet} {
+		t.Run(name, func(t *testing.T) {
+			play(t, onlyDetach, func(w *world) {
+				w.run(time.Minute)
+				w.do(func() { w.restartOnSameNode("db-1") })
+				w.each(fault, "n1")
+				w.wantFirstPageAfter(5 * time.Minute)
+			})
+		})
+	}
+}
+
+func TestRestartOfAStuckPodDoesNotDelayItsPage(t *testing.T) {
+	play(t, onlyDetach, func(w *world) {
+		w.each(failCgroups, "n1")
+		for range 2 {
+			w.do(func() { w.restartOnSameNode("db-1") })
+			w.run(2 * time.Minute)
+		}
+		w.awaitPage(time.Minute + scrapeEvery)
+	})
+}
+
+func TestPodThatFitsNoNodePages(t *testing.T) {
+	for name, c := range map[string]struct {
+		obstacle   func(*v1.Node)
+		pagesAfter time.Duration
+	}{
+		"a taint": {func(node *v1.Node) { node.Spec.Taints = []v1.Taint{{Key: "full", Effect: v1.TaintEffectNoSchedule}} }, 5 * time.Minute},
+		"a drain": {cordon, 10 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, onlyDetach, func(w *world) {
+				w.each(func(m *machine) {
+					w.confineToZone(m)
+					w.editNode(m.name, c.obstacle)
+					w.deleteGracefully(w.pods["db-1"])
+				}, "n1")
+				w.await("the pod has no node", time.Minute, func() bool { return w.pods["db-1"] != nil && w.pods["db-1"].Spec.NodeName == "" })
+				w.wantFirstPageAfter(c.pagesAfter)
+			})
+		})
+	}
+}
+
+func TestHungRuntimePagesByTheTimeOfItsPod(t *testing.T) {
+	play(t, setup{noPower: true}, func(w *world) {
+		w.run(10 * time.Minute)
+		w.each(hangRuntime, "n1")
+		w.awaitPage(5*time.Minute + scrapeEvery)
+		w.run(time.Minute)
+		w.wantPageFor(12*time.Minute, func() {})
+	})
+}
+
+func TestPodThatWasUnreadyBeforeItsNodeFlapsPages(t *testing.T) {
+	for _, lead := range []time.Duration{90 * time.Second, 3 * time.Minute, time.Hour} {
+		t.Run(lead.String(), func(t *testing.T) {
+			play(t, setup{}, func(w *world) {
+				w.run(time.Minute)
+				w.each(func(m *machine) {
+					m.mute = true
+					w.editPod("db-1", func(pod *v1.Pod) { setProbeResult(pod, false) })
+				}, "n1")
+				w.run(lead)
+
+				w.each(func(m *machine) { m.renewsEvery = 45 * time.Second }, "n1")
+				w.awaitPage(2 * time.Minute)
+				w.wantPageFor(10*time.Minute, func() {})
+			})
+		})
+	}
+}
+
+func TestDeadArrayPagesForAllItsPodsWithOneRemedyThroughTheTrials(t *testing.T) {
+	for name, s := range map[string]setup{
+		"three nodes":         {nodes: 3, detachFence: true, noPower: true, defaultLimit: true, nodeMonitor: true},
+		"five nodes":          {detachFence: true, noPower: true, defaultLimit: true, nodeMonitor: true},
+		"no fence or monitor": {noPower: true, defaultLimit: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s.prepare = func(w *world) { w.keepWorkloads("db-0", "db-1", "db-2") }
+			play(t, s, func(w *world) {
+				w.do(func() { w.addBudget("db-2") })
+				w.run(time.Minute)
+				w.do(func() { w.setStorage(storageFails) })
+				w.awaitPage(90*time.Second + scrapeEvery)
+				w.run(scrapeEvery)
+
+				w.wantPageFor(25*time.Minute, func() {
+					outages := w.status().Instance.Outages
+					for _, o := range outages {
+						sameEntry := o.Message == outages[0].Message && strings.Contains(o.Message, blockDriver)
+						if len(outages) != 3 || !o.Pages || !sameEntry || o.Command != "" || !strings.HasPrefix(o.Remedy, "check the storage system") {
+							t.Fatalf("the outages are %s", describeOutages(outages...))
+						}
+					}
+				})
+				w.await("a trial was made", 0, func() bool { return w.evictions > 0 })
+			})
+		})
+	}
+}
+
+func TestScaleDownDuringAMoveEndsItsOutageForGood(t *testing.T) {
+	for _, workload := range []string{"db-set-0", "db-web"} {
+		for _, newLeader := range []bool{false, true} {
+			t.Run(fmt.Sprint(workload, " with a new leader: ", newLeader), func(t *testing.T) {
+				s := onlyDetach
+				s.prepare = func(w *world) {
+					w.addReplicas("db-set", "n1")
+					w.addDiskUser("db-web", "n1")
+				}
+				play(t, s, func(w *world) {
+					w.run(time.Minute)
+					w.each(isolate, "n1")
+					w.run(30 * time.Second)
+					w.do(func() { w.scaleWorkload(workload, 0) })
+					w.run(20 * time.Minute)
+					w.do(func() { w.scaleWorkload(workload, 1) })
+					w.runWithoutPage(2 * time.Minute)
+					if newLeader {
+						w.changeLeaderAndRun(time.Minute)
+					}
+
+					w.do(func() { w.deleteGracefully(w.podOf(workload)) })
+					for range 45 {
+						if w.run(time.Second); len(w.status().Instance.Outages)+len(w.readWithoutLeader()) > 0 {
+							t.Fatalf("an ordinary restart is an outage: %+v, %+v", w.status().Instance.Outages, w.readWithoutLeader())
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestLongMountGetsNoAdviceToDeleteItsPod(t *testing.T) {
+	for name, work := range map[string]slowMount{"an fsck": {stage: time.Hour}, "a change of ownership": {ownership: time.Hour}} {
+		t.Run(name, func(t *testing.T) {
+			play(t, onlyDetach, func(w *world) {
+				w.do(func() {
+					w.slowMounts["db-1"] = work
+					w.restartOnSameNode("db-1")
+				})
+				w.awaitPage(5*time.Minute + scrapeEvery)
+				w.wantPageFor(10*time.Minute, func() {
+					if o := w.outageOf("db-1"); o.Command != "" || strings.Contains(o.Remedy, "delete") || !strings.Contains(o.Remedy, "finish") {
+						t.Fatalf("the outage is %+v", o)
+					}
+				})
+			})
+		})
+	}
+}
+
+func TestAttacherIsNotBlamedWhileTheOldNodeChecksTheFilesystem(t *testing.T) {
+	play(t, onlyDetach, func(w *world) {
+		w.do(func() {
+			w.slowMounts["db-1"] = slowMount{stage: time.Hour}
+			w.restartOnSameNode("db-1")
+		})
+		w.run(time.Minute)
+		w.each(w.drain, "n1")
+
+		w.awaitPage(7 * time.Minute)
+		w.wantPageFor(5*time.Minute, func() {
+			if o := w.outageOf("db-1"); strings.Contains(o.Remedy, "attacher") {
+				t.Fatalf("the outage is %+v", o)
+			}
+		})
+	})
+}
