@@ -113,6 +113,10 @@ func (sc screen) summarize(pod status.Pod, o status.Outcome) markup {
 		return sc.paint(red, "unknown")
 	case o.Unproven:
 		return sc.paint(red, "unproven ("+ways[o.Way]+")")
+	case o.SecondWriter:
+		return sc.paint(red, "would get a second writer ("+sc.obstacle(obstacleOf(o))+")")
+	case o.Replaced && !o.Observed:
+		return sc.paint(yellow, "Kubernetes would replace it ("+sc.obstacle(o.Reason)+")")
 	case isLeftOut(pod):
 		return sc.paint(normal, "would stay ("+o.Reason+")")
 	case !o.Protected() && !o.Observed:
@@ -128,6 +132,14 @@ func (sc screen) summarize(pod status.Pod, o status.Outcome) markup {
 	return sc.paint(color, text+" ("+cmp.Or(ways[o.Way], string(o.Way))+")")
 }
 
+// obstacleOf returns why ha-sidecar would leave a pod alone.
+func obstacleOf(o status.Outcome) string {
+	if o.Observed && !o.Unproven {
+		return string(move.OnlyObserving)
+	}
+	return o.Reason
+}
+
 // obstacle words the reason of a forecast, in which only the assumed failure may have opened the circuit breaker.
 func (sc screen) obstacle(reason string) string {
 	if reason == string(move.BreakerOpen) && sc.breakersClosed {
@@ -140,6 +152,33 @@ func (sc screen) obstacle(reason string) string {
 type cause struct {
 	reason string
 	color  style
+	// remedy sets apart the pods whose StorageClasses each need a fence.
+	remedy string
+}
+
+// causeOf returns why a pod is not protected in one forecast. ok is false if enforce would protect it, and it is in no
+// danger meanwhile.
+func causeOf(p status.Pod, forecast int) (_ cause, ok bool) {
+	o := outcomesOf(p)[forecast]
+	moves := o.Protected() || o.Observed
+	switch {
+	case o.SecondWriter:
+		return cause{reason: obstacleOf(o) + ", with a second writer", color: red}, true
+	case o.Result == "", moves && !o.Unproven:
+		return cause{}, false
+	}
+
+	c := cause{reason: o.Reason, color: severity(forecast)}
+	if o.Reason == p.DeadNode.Reason {
+		c.color = red // one cause is listed once
+	}
+	if isLeftOut(p) {
+		c.color = normal
+	}
+	if o.Reason == string(move.NoFence) {
+		c.remedy = o.Remedy
+	}
+	return c, true
 }
 
 // group is the pods that one cause keeps from moving.
@@ -156,19 +195,9 @@ func groupBlocked(pods []status.Pod) []*group {
 	groups := map[cause]*group{}
 	for _, p := range pods {
 		for i, o := range outcomesOf(p) {
-			if o.Result == "" {
+			key, unprotected := causeOf(p, i)
+			if !unprotected {
 				continue
-			}
-			moves := o.Protected() || o.Observed
-			if moves && !o.Unproven {
-				continue
-			}
-			key := cause{o.Reason, severity(i)}
-			if o.Reason == p.DeadNode.Reason {
-				key.color = red // one cause is listed once
-			}
-			if isLeftOut(p) {
-				key.color = normal
 			}
 			g := cmp.Or(groups[key], &group{cause: key, example: o})
 			groups[key], g.differs = g, g.differs || o.Message != g.example.Message
@@ -182,7 +211,7 @@ func groupBlocked(pods []status.Pod) []*group {
 	}
 	order := []style{red, yellow, normal}
 	return slices.SortedFunc(maps.Values(groups), func(a, b *group) int {
-		return cmp.Or(slices.Index(order, a.color)-slices.Index(order, b.color), len(b.pods)-len(a.pods), cmp.Compare(a.reason, b.reason))
+		return cmp.Or(slices.Index(order, a.color)-slices.Index(order, b.color), len(b.pods)-len(a.pods), cmp.Compare(a.reason, b.reason), cmp.Compare(a.remedy, b.remedy))
 	})
 }
 

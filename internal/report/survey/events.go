@@ -1,6 +1,7 @@
 package survey
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -83,6 +84,11 @@ func describeOutcome(o status.Outcome) string {
 	switch {
 	case o.Protected():
 		return "the pod would move"
+	case o.SecondWriter:
+		row := move.SecondWriter.Forecast()
+		return "ha-sidecar would not move the pod (" + cmp.Or(o.Reason, string(move.OnlyObserving)) + "), and " + row.Meaning + "; " + row.Remedy
+	case o.Replaced && o.Result == status.Blocked:
+		return "ha-sidecar would not move the pod (" + o.Reason + "), but Kubernetes would replace it without a fence"
 	case o.Result == status.Blocked:
 		row := move.Reason(o.Reason).Forecast()
 		return move.Join(": ", "the pod would stay ("+o.Reason+")", move.Join("; ", row.Meaning, row.Remedy))

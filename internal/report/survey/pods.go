@@ -42,36 +42,51 @@ func (s *Surveyor) forecast(ctx context.Context, nodes []string) ([]status.Pod, 
 	move.Qualify(pods, checks...)
 
 	for i := range pods {
-		s.fitRemediesToStorage(&pods[i])
+		if pod := get[v1.Pod](s.pods, pods[i].Namespace+"/"+pods[i].Name); pod != nil && !isProtectedFromAll(&pods[i]) {
+			s.fitRemediesToStorage(&pods[i], pod)
+			s.addFate(&pods[i], pod)
+		}
 	}
 	return pods, nil
 }
 
-// fitRemediesToStorage removes the advice to use a storage fence, if a volume of the pod is known to have none.
-func (s *Surveyor) fitRemediesToStorage(p *status.Pod) {
-	if p.DeadNode.Result != status.Blocked && p.PowerLoss.Result != status.Blocked {
-		return
-	}
-	known, found := s.findDriverWithoutFence(p)
-	if !found {
-		return
+func isProtectedFromAll(p *status.Pod) bool {
+	return p.LostPath.Protected() && p.DeadNode.Protected() && p.Stopped.Protected() && p.PowerLoss.Protected()
+}
+
+// addFate adds what Kubernetes would do with a pod that ha-sidecar leaves on a failed node.
+func (s *Surveyor) addFate(p *status.Pod, pod *v1.Pod) {
+	fate := s.reader.FateOf(pod)
+	for _, o := range []*status.Outcome{&p.DeadNode, &p.Stopped, &p.PowerLoss} {
+		isLeftAlone := o.Result == status.Blocked || o.Observed
+		o.Replaced = isLeftAlone && fate.Replaced
 	}
 
-	for _, o := range move.OutcomesOf(p) {
-		if remedy := move.WithoutStorageFence(o.Remedy); remedy != o.Remedy {
-			o.Remedy = move.Join("; ", remedy, known.OwnFailoverAdvice())
-		}
+	// In the other failures the machine is off, so the first copy does not write.
+	if hang := &p.DeadNode; hang.Replaced && fate.SecondWriter {
+		row := move.SecondWriter.Forecast()
+		hang.SecondWriter = true
+		hang.Message = move.Join(". ", hang.Message, row.Meaning)
+		hang.Remedy = move.Join("; ", hang.Remedy, row.Remedy)
 	}
 }
 
-// findDriverWithoutFence returns the first driver of the pod's volumes that is known to have no storage fence.
-func (s *Surveyor) findDriverWithoutFence(p *status.Pod) (catalog.Driver, bool) {
-	pod := get[v1.Pod](s.pods, p.Namespace+"/"+p.Name)
-	if pod == nil {
-		return catalog.Driver{}, false
+// fitRemediesToStorage names the pod's StorageClasses in its remedies. It removes the advice to use a storage fence if
+// a volume of the pod is known to have none.
+func (s *Surveyor) fitRemediesToStorage(p *status.Pod, pod *v1.Pod) {
+	pvs := s.volumesOf(pod)
+	known, lacksFence := s.findDriverWithoutFence(pvs)
+	for _, o := range move.OutcomesOf(p) {
+		if remedy := move.WithoutStorageFence(o.Remedy); lacksFence && remedy != o.Remedy {
+			o.Remedy = move.Join("; ", remedy, known.OwnFailoverAdvice())
+		}
+		o.Remedy = move.NameClasses(o.Remedy, pvs)
 	}
+}
 
-	for _, pv := range s.volumesOf(pod) {
+// findDriverWithoutFence returns the first driver of the volumes that is known to have no storage fence.
+func (s *Surveyor) findDriverWithoutFence(pvs []*v1.PersistentVolume) (catalog.Driver, bool) {
+	for _, pv := range pvs {
 		source := kube.CSISource(pv)
 		if source == nil || !s.cfg.Drivers.Has(source.Driver) {
 			continue

@@ -106,6 +106,7 @@ type Surveyor struct {
 	cfg                                                           Config
 	pods, nodes, claims, volumes, namespaces, csiDrivers, classes cache.Store
 	volumesOf                                                     move.VolumeLookup
+	reader                                                        move.Reader
 	// dependencies is the result of their last check.
 	dependencies atomic.Pointer[dependency.Result]
 	// surveying lets only one survey run at a time.
@@ -138,6 +139,12 @@ type survey struct {
 // New requests the informers and registers the gauges.
 func New(cfg Config) (*Surveyor, error) {
 	s := newSurveyor(cfg)
+	objects, err := move.CachedObjects(cfg.Informers, cfg.StatefulSets.GetStore())
+	if err != nil {
+		return nil, fmt.Errorf("indexing the pods of the survey: %w", err)
+	}
+	s.reader = move.Reader{Objects: objects}
+
 	if err := cfg.Registry.CustomRegister(newCollector(s)); err != nil {
 		return nil, fmt.Errorf("registering the gauges of the survey: %w", err)
 	}
