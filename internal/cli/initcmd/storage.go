@@ -8,6 +8,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
@@ -18,13 +19,18 @@ import (
 const confirmOff = "kubectl ha-sidecar confirm-off NODE"
 
 func (p *planner) checkClasses() {
-	withoutFence := "The pods of a hung or dead node stay until its machine is known to be off: stop it, and run " + confirmOff + "."
+	staysWithoutFence := "The pods of a hung or dead node stay until its machine is known to be off: stop it, and run " + confirmOff + "."
 	if len(p.entries) > 0 {
-		withoutFence = "The pods of a hung or dead node need the power fence. If that gets no answer, they stay until you check the machine and run " + confirmOff + "."
+		staysWithoutFence = "The pods of a hung or dead node need the power fence. If that gets no answer, they stay until you check the machine and run " + confirmOff + "."
 	}
 	var found, unprotected groups
 	for _, class := range p.classes {
 		driver := classfence.DriverOf(class)
+		withoutFence := staysWithoutFence
+		if !kube.AttachRequired(p.csiDrivers[driver]) {
+			withoutFence += " The pods of a Deployment or a Job do not stay: after about 6 minutes Kubernetes starts a second writer, unless the claim is ReadWriteOncePod."
+		}
+
 		declared, refusal := classfence.Declared(class, "", p.csiDrivers[driver])
 		proposed, why := classfence.Propose(class, p.csiDrivers[driver])
 		switch _, annotated := class.Annotations[classfence.Annotation]; {
@@ -131,11 +137,19 @@ func (p *planner) checkPods() {
 		if claims := p.claimsOf(pod); len(claims) > 0 {
 			unprotected.add(p.findObstacle(pod, claims), move.PodName(pod))
 		}
+		if p.reader.FateOf(pod).SecondWriter {
+			unprotected.add(secondWriterWarning(), move.PodName(pod))
+		}
 	}
 	for _, name := range p.keptByBudgets {
 		unprotected.add("a disruption budget denies the eviction after a lost path to a volume. See failover.overridePDB in "+valuesFile+".", name)
 	}
 	p.unprotected = append(p.unprotected, unprotected.sentences("Pod")...)
+}
+
+func secondWriterWarning() string {
+	row := move.SecondWriter.Forecast()
+	return "if its node became unreachable and no fence stopped that node in time, " + row.Meaning + "; " + row.Remedy + "."
 }
 
 // findObstacle returns the gravest one, or "".
