@@ -114,6 +114,7 @@ type options struct {
 	installedIn, address string
 	timeout              time.Duration
 	clock                clock.PassiveClock
+	lastDown             downReading
 }
 
 // subject is what the user asks about: a pod, a node, a workload, or else the pods of a namespace. That is "" for all.

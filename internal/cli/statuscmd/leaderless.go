@@ -4,10 +4,22 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
+
+// readDownEvery is how often --watch reads the objects itself. That takes nine lists of a whole cluster, from an API
+// server that may be in trouble.
+const readDownEvery = 30 * time.Second
+
+// downReading is the result of one such read.
+type downReading struct {
+	at      time.Time
+	outages []status.Outage
+	err     error
+}
 
 // notInstalledError says that there is no leader to ask.
 type notInstalledError string
@@ -20,13 +32,17 @@ func isSilent(in status.Instance) bool { return !in.Acting && !in.LeftToCluster 
 // addDown adds the pods that the API objects show to be down, and that no leader has reported. It has a timeout of its
 // own, since a leader may have used up the first.
 func (o *options) addDown(ctx context.Context, s *status.Status, about subject) error {
-	ctx, cancel := context.WithTimeout(ctx, o.timeout)
-	defer cancel()
-	found, err := o.readDown(ctx, about)
-	if err != nil {
+	if last := &o.lastDown; last.at.IsZero() || o.clock.Since(last.at) >= readDownEvery {
+		ctx, cancel := context.WithTimeout(ctx, o.timeout)
+		defer cancel()
+		last.outages, last.err = o.readDown(ctx, about)
+		last.at = o.clock.Now()
+	}
+	if err := o.lastDown.err; err != nil {
 		return fmt.Errorf("finding the pods that are down without a leader: %w", err)
 	}
-	s.Down = joinOutages([]status.Report{{Instance: status.Instance{Outages: s.Down}}, {Instance: status.Instance{Outages: found}}})
+
+	s.Down = joinOutages([]status.Report{{Instance: status.Instance{Outages: s.Down}}, {Instance: status.Instance{Outages: o.lastDown.outages}}})
 	return nil
 }
 

@@ -68,6 +68,31 @@ func TestWatchSurvivesErrorsAndPrintsOnlyChanges(t *testing.T) {
 	}
 }
 
+func TestWatchWithoutALeaderListsInPagesAndNotInEachRound(t *testing.T) {
+	f := newFixture(t)
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+
+	var lists, unpaged, rounds atomic.Int32
+	f.faults["/persistentvolumes"] = func(w http.ResponseWriter, r *http.Request) {
+		lists.Add(1)
+		if r.FormValue("limit") == "" {
+			unpaged.Add(1)
+		}
+		http.Error(w, "the API server is overloaded", http.StatusServiceUnavailable)
+	}
+	f.faults["/namespaces/shop"] = func(http.ResponseWriter, *http.Request) {
+		if rounds.Add(1) == 4 {
+			interrupt()
+		}
+	}
+
+	runWith(ctx, "status", "-w")
+	if lists.Load() != 1 || unpaged.Load() != 0 {
+		t.Errorf("%d lists of the volumes in %d rounds, %d without a limit", lists.Load(), rounds.Load(), unpaged.Load())
+	}
+}
+
 func TestPowerLossAloneIsShownButPasses(t *testing.T) {
 	pod := protectedPod
 	pod.PowerLoss = status.Outcome{Result: status.Blocked, Reason: "NoFence", Remedy: "add an outlet"}
