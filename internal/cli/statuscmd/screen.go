@@ -176,6 +176,9 @@ func (sc screen) showBreaker(b status.Breaker) {
 	if len(b.Failing) > 0 {
 		failing += " (" + sc.names(b.Failing) + ")"
 	}
+	if len(b.Excluded) > 0 {
+		failing += "; down already, and excluded from that: " + sc.names(b.Excluded)
+	}
 	const label = "Circuit breaker:"
 	switch {
 	case b.Limit < 0:

@@ -25,7 +25,7 @@ var urgentProblems = []string{
 }
 
 // mayNeedUser reports whether an outage is not known to end by itself.
-func mayNeedUser(o status.Outage) bool { return o.Next == "" || o.Blocked }
+func mayNeedUser(o status.Outage) bool { return o.Next == "" || o.Blocked || o.Remedy != "" }
 
 // showOutages is the whole screen while a pod is down. It explains the most urgent problem, and names the others.
 func (sc screen) showOutages(s status.Status) {
@@ -79,29 +79,48 @@ func (sc screen) showDown(s status.Status) {
 	}
 }
 
-// showMerged prints each answer once. Unless the screen is wide, equal answers may differ in the names of pod and node.
+// showMerged prints each answer once.
 func (sc screen) showMerged(outages []status.Outage) {
 	var answers []string
 	groups := map[string][]status.Outage{}
 	for _, o := range outages {
-		why, advice := o.Message, adviceOf(o)
-		if !sc.wide {
-			why = withoutNames(why, podName(o))
-			advice = withoutNames(advice, podName(o), o.Name, "-n "+o.Namespace, o.Node)
-		}
-		if !sc.wide && !mayNeedUser(o) {
-			why = o.Node // The details of a move that goes well do not matter.
-		}
-		answer := strings.Join([]string{string(o.Failure), stepOf(o), why, o.LastError, o.Next, advice}, "\n")
+		answer := sc.answerOf(o)
 		if groups[answer] == nil {
 			answers = append(answers, answer)
 		}
 		groups[answer] = append(groups[answer], o)
 	}
+
 	for _, answer := range firstRows(sc, answers) {
 		sc.showOutage(groups[answer])
 	}
 	sc.showOmitted(2, len(answers))
+}
+
+// answerOf returns what the outages of one entry have in common. Unless the screen is wide, they may differ in the
+// names of pod and node.
+func (sc screen) answerOf(o status.Outage) string {
+	parts := []string{string(o.Failure), stepOf(o), o.Next}
+	advice := withoutNames(adviceOf(o), podName(o), o.Name, "-n "+o.Namespace, o.Node)
+	switch {
+	case sc.wide:
+		parts = append(parts, o.Message, o.LastError, adviceOf(o))
+	case isOfMassFailure(o) && o.Failure == status.DeadNode:
+		parts = []string{o.Reason, advice}
+	case isOfMassFailure(o): // The message names the driver. Its pods are at different steps, because of the trials.
+		parts = []string{o.Reason, o.Message}
+	case o.Reason == string(move.MountFails) && o.Command == "": // The errors differ, because each names its volume.
+		parts = append(parts, advice)
+	case mayNeedUser(o):
+		parts = append(parts, withoutNames(o.Message, podName(o)), o.LastError, advice)
+	default:
+		parts = append(parts, o.Node)
+	}
+	return strings.Join(parts, "\n")
+}
+
+func isOfMassFailure(o status.Outage) bool {
+	return o.Reason == string(move.BreakerOpen) || o.Reason == string(move.BreakerHalfOpen)
 }
 
 // wholeName matches a word or a name. A namespace includes kubectl's -n, which sets it apart from a word such as "node".
@@ -136,16 +155,21 @@ func remedyOf(group []status.Outage) string {
 
 func podName(o status.Outage) string { return move.Join("/", o.Namespace, o.Name) }
 
+// stepOf names the step. It adds the reason if the move waits or is not on time.
 func stepOf(o status.Outage) string {
 	step := string(o.Step)
 	if o.Blocked && o.Step != status.Refused {
 		step += ", blocked"
 	}
-	if o.Reason != "" && o.Reason != string(o.Step) {
+	if isExplained(o) && o.Reason != "" && o.Reason != string(o.Step) {
 		step += " (" + o.Reason + ")"
 	}
 	return step
 }
+
+// isExplained reports whether the screen says why a pod is down. A step that is on time needs no explanation, but the
+// word Waiting alone says nothing.
+func isExplained(o status.Outage) bool { return mayNeedUser(o) || o.Step == status.Waiting }
 
 // showOutage explains a group by its first pod.
 func (sc screen) showOutage(group []status.Outage) {
@@ -155,6 +179,7 @@ func (sc screen) showOutage(group []status.Outage) {
 		names = append(names, podName(member))
 		nodes.Insert(member.Node)
 	}
+	nodes.Delete("") // A pod may have no node yet.
 	if mayNeedUser(o) {
 		color = red
 	}
@@ -164,11 +189,13 @@ func (sc screen) showOutage(group []status.Outage) {
 	}
 	failure := move.Join(", ", cmp.Or(failures[o.Failure], string(o.Failure)), sc.names(sets.List(nodes)))
 	sc.field(2, "", "%s (%s): %s", title, failure, stepOf(o))
-	sc.showCause("    Why:", o.Message)
-	if !strings.Contains(o.Message, o.LastError) {
+	if sc.wide || isExplained(o) {
+		sc.showCause("    Why:", o.Message)
+	}
+	if showsError := sc.wide || mayNeedUser(o); showsError && !strings.Contains(o.Message, o.LastError) {
 		sc.showCause("    Error:", o.LastError)
 	}
-	if o.Next != "" {
+	if !o.NextBy.IsZero() {
 		sc.detail("Next:", o.Next+", within "+duration.HumanDuration(max(o.NextBy.Sub(sc.now), time.Second)))
 	}
 	sc.detail("Remedy:", remedyOf(group))

@@ -48,6 +48,7 @@ func TestOnePodThatIsDownTakesTwelveLines(t *testing.T) {
 	r := attacherThatHangs()[0]
 	o := &r.Instance.Outages[0]
 	o.Message, o.Next, o.Remedy = strings.Repeat("ü", 900), "a trial", strings.Repeat("check this first; ", 12)+"then go on"
+	o.NextBy = now.Add(time.Minute)
 	r.Instance.Problems[3].Message = strings.Repeat("no ready pod ", 50)
 	r.Instance.Outages = append(r.Instance.Outages, status.Outage{Namespace: "kafka", Name: "broker-0"})
 	newFixture(t).install(r)
@@ -104,5 +105,34 @@ func TestScreenJustAfterARecovery(t *testing.T) {
 	got.want(t, 0, "worker-9 pod deletion being measured", "worker-8 fence unknown", "Held nodes: worker-9", w.Remedy)
 	if strings.Count(got.stdout, "fenced volumes") != 1 {
 		t.Errorf("want the hold once:\n%s", got.stdout)
+	}
+}
+
+func TestMoveThatIsOnTimeShowsOnlyItsStep(t *testing.T) {
+	r := clusterReport()
+	r.Instance.Outages = []status.Outage{{
+		Namespace: "shop", Name: "db-0", Node: "worker-1", Failure: status.DeadNode, Since: now.Add(-time.Minute), Step: status.Starting,
+		Reason: "CannotStart", Message: "the pod waits for a mount", LastError: "a passing error", Next: "the pod starts",
+	}}
+	newFixture(t).install(r)
+
+	run(t, "status").want(t, exitUnprotected, "No action is needed", "(dead node, worker-1): Starting", "!CannotStart", "!Why", "!passing error", "!within")
+	run(t, "status -o wide").want(t, exitUnprotected, "the pod waits for a mount", "a passing error")
+}
+
+func TestMassFailureIsOneEntryWhateverTheStepsOfItsPods(t *testing.T) {
+	r := clusterReport()
+	for i, step := range []status.Step{status.Waiting, status.Evicting, status.Starting} {
+		r.Instance.Outages = append(r.Instance.Outages, status.Outage{
+			Namespace: "shop", Name: fmt.Sprint("db-", i), Node: fmt.Sprint("worker-", i), Failure: status.LostPath, Step: step, Blocked: true,
+			Reason: "BreakerHalfOpen", Message: "volumes of driver " + rbd + " fail on worker-0, worker-1", Remedy: "check the storage system",
+		})
+	}
+	newFixture(t).install(r)
+
+	got := run(t, "status")
+	got.want(t, exitUnprotected, "shop/db-0, shop/db-1, shop/db-2", rbd)
+	if strings.Count(got.stdout, "check the storage system") != 1 {
+		t.Errorf("want one entry:\n%s", got.stdout)
 	}
 }

@@ -27,6 +27,9 @@ func (sc screen) showMoves(moves []status.Move) {
 
 // downtime runs from the failure until the successor was Ready, which is far longer than the move itself.
 func (sc screen) downtime(m status.PastMove) string {
+	if m.Unwanted {
+		return "no successor wanted"
+	}
 	if m.Recovered.IsZero() && sc.now.Sub(m.Ended) < measuredWithin {
 		return "being measured"
 	}
@@ -75,6 +78,9 @@ func (sc screen) showTimeline(m status.PastMove) {
 	}
 	if m.Failure == status.LostPath {
 		first = "First sign"
+	}
+	if m.Unwanted {
+		m.Recovered = time.Time{}
 	}
 	steps := slices.DeleteFunc([]step{
 		{first, m.Failed}, {"Confirmed", cmp.Or(m.Confirmed, m.Began)}, {fenced, m.Fenced},
