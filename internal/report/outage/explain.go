@@ -12,13 +12,9 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/detachfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
-
-// detachesWithin is how long a detach may take before the attacher is named as the cause.
-const detachesWithin = 15 * time.Second
 
 // stepWaits names the wait of a step for which its controller gives no reason.
 var stepWaits = map[status.Step]move.Reason{
@@ -166,56 +162,6 @@ func (e explanation) withFenceWait(w status.Wait) explanation {
 		e.lastError = cmp.Or(e.lastError, w.LastError)
 	}
 	return e
-}
-
-// addCause adds what decides the outage's end, whatever its move waits for.
-func (t *Tracker) addCause(o *outage, e explanation, failingStorage map[string]move.Finding) explanation {
-	// Advice for one pod, such as a cordon, would be wrong for all of them.
-	if o.kind != status.DeadNode && !o.workloadAtFault {
-		for _, pv := range t.ourVolumesOf(o.pod) {
-			e.cause = cmp.Or(e.cause, failingStorage[kube.CSISource(pv).Driver])
-		}
-	}
-	if e.cause.Reason != "" {
-		e.nextObstacle = move.Finding{}
-		return e
-	}
-
-	if needsDetach := e.step != status.Starting || e.why.Reason == move.AwaitingAttach; needsDetach {
-		e = t.withLateDetach(o, e)
-	}
-	if e.why.Reason == move.PowerOff { // some platforms detach only from a machine that is off
-		e.causeError = cmp.Or(e.causeError, e.lastError)
-	}
-	if e.shown().Effect() != move.Delays && o.kind == status.DeadNode && t.reader.FateOf(o.pod).SecondWriter {
-		e.why.Note = move.Join(". ", e.why.Note, move.SecondWriter.Forecast().Meaning)
-	}
-	return e
-}
-
-// withLateDetach names an attacher that fails or is slow. Whatever else the move waits for, no successor starts without it.
-func (t *Tracker) withLateDetach(o *outage, e explanation) explanation {
-	for _, pv := range t.reader.VolumesOf(o.pod) {
-		w, pending := detachfence.WaitOf(cmp.Or(t.attachmentOf(pv.Name, o.node), &storagev1.VolumeAttachment{}))
-		waited := t.cfg.Clock.Since(w.Since)
-		if late := w.LastError != "" || waited >= detachesWithin; !pending || !late {
-			continue
-		}
-
-		e.cause = move.Finding{Reason: move.Reason(w.Reason), Detail: w.Message}
-		e.causeError = w.LastError
-		e.detachHangs = waited > e.cause.Reason.Deadline().After
-		if w.LastError == "" && slices.ContainsFunc(t.allPodsOn(o.node), isAttacherThatStays) && o.kind == status.DeadNode {
-			e.cause = move.Finding{Reason: move.AttacherOnOneNode, Detail: w.Message + ", and seems to run on the failed node"}
-		}
-		return e
-	}
-	return e
-}
-
-// isAttacherThatStays reports whether a pod has an attacher, and gets no successor until its machine is known to be off.
-func isAttacherThatStays(pod *v1.Pod) bool {
-	return move.IsOwnedBy(pod, "StatefulSet") && kube.HasAttacher(pod)
 }
 
 func (t *Tracker) explainByObjects(o *outage) explanation {

@@ -1,7 +1,7 @@
 // Package outage finds the covered pods that are down now. Pods, nodes and health reports decide that; the controllers
 // only explain it. No move depends on this package.
 //
-//	tracker.go     remembers failures whose pods are gone, and when each wait began
+//	tracker.go     checks the outages every two seconds; memory.go carries them from one check to the next
 //	troubled.go    keeps the few nodes and pods that may be in an outage, so that nothing else is visited
 //	find.go        finds the pods that a failure has hit, and their successors
 //	stuck.go       finds the pods that cannot start or stop, without any known failure
@@ -9,6 +9,7 @@
 //	recovery.go    has the rule for when an outage ends
 //	owners.go      decides whether a pod that has ended needs a successor
 //	explain.go     adds the step, and what it waits for; waits.go adds the deadline of that wait
+//	causes.go      finds what lies behind that wait, such as a mass failure or an attacher that hangs
 //	pager.go       has the rules for when an outage pages, with the facts of maintenance.go and workload.go
 //	describe.go    words the outage, and adds the next step or the way out
 //	advice.go      finds the nodes where confirm-off or a reboot would fail or do harm
