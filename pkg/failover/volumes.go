@@ -72,7 +72,7 @@ func checkAttachment(c *clusterView, n *nodePlan, vol *member) move.Findings {
 	case va == nil:
 		return because(CodeAttachmentMissing, fmt.Sprintf("PersistentVolume %s has no VolumeAttachment on node %s yet; Kubernetes creates one once no other node has the volume", vol.pv.Name, n.name))
 	case volume.Fenced(va):
-		return because(CodeInProgress, fmt.Sprintf("VolumeAttachment %s is being fenced already", va.Name))
+		return because(CodeInProgress, fmt.Sprintf("the fence of VolumeAttachment %s is under way", va.Name))
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -54,6 +55,18 @@ func TestOperationsFollowAnEviction(t *testing.T) {
 		s.wantOperation("Detaching", "")
 		s.remove(vasGVR, "", "va-a-n1")
 		s.wantOperation("", "")
+	})
+}
+
+func TestConflictIsNoErrorOfAnOperation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
+		s.failWrites("patch nodes", apierrors.NewConflict(v1.Resource("nodes"), "n1", errors.New("the object has been modified")))
+		s.failover()
+
+		if m := s.hac.Operations()[0]; m.Step != status.Holding || m.Message != "" {
+			t.Errorf("%+v", m)
+		}
 	})
 }
 

@@ -220,3 +220,15 @@ func TestThePowerFenceIsNotPromisedWhereItCannotHelp(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAPodThatKubernetesWouldRunTwiceIsNamed(t *testing.T) {
+	wantOutput(t, func(w *world) {
+		w.nodes(2, "worker-#", "")
+		w.driver("nfs.csi.k8s.io", false, "nfs")
+		w.database("db-0", "worker-1", "nfs.csi.k8s.io")
+
+		wiki, _ := w.database("wiki-a", "worker-1", "nfs.csi.k8s.io")
+		wiki.OwnerReferences[0].Kind = "ReplicaSet"
+		wiki.Spec.Containers[0].VolumeMounts = []v1.VolumeMount{{Name: "data"}}
+	}, "Pod shop/wiki-a: if its node became unreachable and no fence stopped that node in time, Kubernetes would start a second writer", "shop/db-0")
+}

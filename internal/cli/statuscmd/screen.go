@@ -173,11 +173,12 @@ func (sc screen) showMode(in status.Instance) {
 
 func (sc screen) showBreaker(b status.Breaker) {
 	failing := fmt.Sprintf("%d of %s failing, limit %d", len(b.Failing), count(b.Nodes, "node"), b.Limit)
+	if down := len(b.Excluded); down > 0 {
+		failing = fmt.Sprintf("%d of %s down (%s); %d of the other %d failing, limit %d",
+			down, count(b.Nodes+down, "node"), sc.names(b.Excluded), len(b.Failing), b.Nodes, b.Limit)
+	}
 	if len(b.Failing) > 0 {
 		failing += " (" + sc.names(b.Failing) + ")"
-	}
-	if len(b.Excluded) > 0 {
-		failing += "; down already, and excluded from that: " + sc.names(b.Excluded)
 	}
 	const label = "Circuit breaker:"
 	switch {

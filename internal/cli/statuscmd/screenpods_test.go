@@ -14,3 +14,11 @@ func TestForecastSaysWhatKubernetesWouldDo(t *testing.T) {
 
 	run(t, "status -o wide").want(t, exitUnprotected, "would get a second writer", "Kubernetes would replace it", "with a second writer (hang)", "!would stay")
 }
+
+func TestBreakerNamesTheNodesThatItLeavesOut(t *testing.T) {
+	r := clusterReport(protectedPod)
+	r.Instance.Breaker = status.Breaker{State: "closed", Nodes: 2, Limit: 1, Excluded: []string{"worker-1"}}
+	newFixture(t).install(r)
+
+	run(t, "status").want(t, 0, "1 of 3 nodes down (worker-1); 0 of the other 2 failing, limit 1")
+}

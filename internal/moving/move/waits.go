@@ -120,7 +120,7 @@ var waits = []Row{
 	{Reason: NodeFlaps, Effect: Delays, Deadline: problemAfter(3 * time.Minute), Action: Reboot, Meaning: "the node keeps failing and coming back, so its failure is never confirmed", Remedy: "drain and reboot the node"},
 	{Reason: StepStarting, Effect: Delays, Deadline: problemAfter(5 * time.Minute), Meaning: "the successor is not Ready yet", Remedy: "check the events and the log of the pod"},
 	{Reason: NoProgress, Effect: Delays, Deadline: Deadline{After: 10 * time.Second, Then: "the node's pods without data are replaced"}, Meaning: "the failover may need a pod that was on the failed node, such as DNS, a webhook or an attacher"},
-	{Reason: InProgress, Effect: Delays, Deadline: problemAfter(time.Minute), EndsIfOff: true, Meaning: "the volume is being fenced already", Remedy: "if this lasts, see the events of its VolumeAttachment"},
+	{Reason: InProgress, Effect: Delays, Deadline: problemAfter(time.Minute), EndsIfOff: true, Meaning: "the fence of the volume is under way", Remedy: "if this lasts, see the events of its VolumeAttachment"},
 	{Reason: OverridePending, Effect: Delays, Deadline: Deadline{After: 30 * time.Second, SetBy: "--evict-deadline", Then: "the pod is deleted gracefully"}, Meaning: "the eviction is denied, and ha-sidecar may override that", Remedy: "if this lasts, check what denies the pod's deletion"},
 	{Reason: "Throttled", Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the API server throttles evictions", Remedy: "if this lasts, check the load of the API server"},
 	{Reason: "EvictionFailed", Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the eviction failed", Remedy: "if this lasts, check the API server and its admission webhooks"},
