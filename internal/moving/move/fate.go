@@ -29,11 +29,26 @@ func (r Reader) FateOf(pod *v1.Pod) Fate {
 	if !replacesAtOnce || !isEvicted || kube.Finished(pod) {
 		return Fate{}
 	}
+
+	pod = withoutEphemeralVolumes(pod)
 	if slices.ContainsFunc(r.VolumesOf(pod), r.GivesToOneNode) || r.isConfined(pod) {
 		return Fate{}
 	}
-
 	return Fate{Replaced: true, After: after, SecondWriter: r.writesVolumeForOneNode(pod)}
+}
+
+// AdmitsSecondWriter reports whether a pod writes a volume that is meant for one node, and no volume of it would keep a
+// successor on another node from starting.
+func (r Reader) AdmitsSecondWriter(pod *v1.Pod) bool {
+	pod = withoutEphemeralVolumes(pod)
+	return !slices.ContainsFunc(r.VolumesOf(pod), r.GivesToOneNode) && r.writesVolumeForOneNode(pod)
+}
+
+// withoutEphemeralVolumes returns a shallow copy of a pod with only the volumes that its successor would use too.
+func withoutEphemeralVolumes(pod *v1.Pod) *v1.Pod {
+	copied := *pod
+	copied.Spec.Volumes = slices.DeleteFunc(slices.Clone(pod.Spec.Volumes), func(vol v1.Volume) bool { return vol.Ephemeral != nil })
+	return &copied
 }
 
 // evictedAfter returns how long a pod tolerates an unreachable node. Kubernetes goes by the first toleration that
@@ -71,7 +86,7 @@ func (r Reader) writesVolumeForOneNode(pod *v1.Pod) bool {
 	for i := range pod.Spec.Volumes {
 		vol := &pod.Spec.Volumes[i]
 		if vol.PersistentVolumeClaim == nil || !canWrite(pod, vol.Name) {
-			continue // The successor gets an ephemeral volume of its own.
+			continue
 		}
 
 		claim := r.Claim(types.NamespacedName{Namespace: pod.Namespace, Name: vol.PersistentVolumeClaim.ClaimName})

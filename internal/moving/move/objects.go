@@ -36,6 +36,21 @@ type Reader struct {
 	OptIn bool
 }
 
+// WithNodes returns a Reader that finds the nodes in a list. It saves listing them for each of many pods.
+func (r Reader) WithNodes(nodes []*v1.Node) Reader {
+	r.Objects = listedNodes{Objects: r.Objects, nodes: nodes}
+	return r
+}
+
+type listedNodes struct {
+	Objects
+	nodes []*v1.Node
+}
+
+func (l listedNodes) AnyNode(matches func(*v1.Node) bool) bool {
+	return slices.ContainsFunc(l.nodes, matches)
+}
+
 // ClaimsOf returns the claims of a pod that exist, by name.
 func (r Reader) ClaimsOf(pod *v1.Pod) (claims []*v1.PersistentVolumeClaim) {
 	for _, name := range slices.Sorted(maps.Values(kube.ClaimNames(pod))) {

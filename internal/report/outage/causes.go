@@ -36,10 +36,24 @@ func (t *Tracker) addCause(o *outage, e explanation, failingStorage map[string]m
 	if e.why.Reason == move.PowerOff { // some platforms detach only from a machine that is off
 		e.causeError = cmp.Or(e.causeError, e.lastError)
 	}
-	if e.shown().Effect() != move.Delays && o.kind == status.DeadNode && t.reader.FateOf(o.pod).SecondWriter {
-		e.why.Note = move.Join(". ", e.why.Note, move.SecondWriter.Forecast().Meaning)
+	if o.kind == status.DeadNode {
+		e.why = t.warnOfSecondWriter(e.why, o.pod)
 	}
 	return e
+}
+
+// warnOfSecondWriter adds to a refusal, or to a wait for a node's return, that Kubernetes will not leave the pod alone.
+func (t *Tracker) warnOfSecondWriter(why move.Finding, pod *v1.Pod) move.Finding {
+	mayLast := why.Effect() != move.Delays || why.Reason.Row().AwaitsReturn
+	if !mayLast || !t.reader.FateOf(pod).SecondWriter {
+		return why
+	}
+
+	why.Note = move.Join(". ", why.Note, move.SecondWriter.Forecast().Meaning)
+	if why.Reason == move.Maintenance {
+		why.Remedy = "to move the pod now, uncordon the node; a pause would not keep Kubernetes from replacing it"
+	}
+	return why
 }
 
 // withLateDetach names an attacher that fails or is slow. Whatever else the move waits for, no successor starts without it.

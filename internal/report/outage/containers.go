@@ -72,3 +72,8 @@ func isUnstarted(container *v1.ContainerStatus) bool {
 func lastEndOf(container *v1.ContainerStatus) *v1.ContainerStateTerminated {
 	return cmp.Or(container.State.Terminated, container.LastTerminationState.Terminated)
 }
+
+// hasUnreadyInitContainer reports whether an init container has not completed or, as a sidecar, is not ready.
+func hasUnreadyInitContainer(pod *v1.Pod) bool {
+	return slices.ContainsFunc(pod.Status.InitContainerStatuses, func(s v1.ContainerStatus) bool { return !s.Ready })
+}

@@ -16,6 +16,11 @@ func TestSinceWhenAPodWithItsSandboxWaitsForItsNode(t *testing.T) {
 	waits := func(reason string) v1.ContainerStatus {
 		return v1.ContainerStatus{State: v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: reason}}}
 	}
+	fails := func(reason, message string) v1.ContainerStatus {
+		s := waits(reason)
+		s.State.Waiting.Message = message
+		return s
+	}
 	after := func(end, message string, s v1.ContainerStatus) v1.ContainerStatus {
 		s.LastTerminationState.Terminated = &v1.ContainerStateTerminated{Reason: end, Message: message, FinishedAt: metav1.NewTime(lastEnd)}
 		return s
@@ -30,8 +35,11 @@ func TestSinceWhenAPodWithItsSandboxWaitsForItsNode(t *testing.T) {
 	}{
 		"its program runs":                  {main: runs},
 		"its program crashes":               {main: after("Error", "", waits("CrashLoopBackOff"))},
-		"its image is missing":              {main: waits("ImagePullBackOff")},
-		"its environment lacks a Secret":    {main: waits("CreateContainerConfigError")},
+		"its image is missing":              {main: fails("ErrImagePull", "rpc error: code = NotFound desc = failed to pull and unpack image")},
+		"an old kubelet pauses its pulls":   {main: fails("ImagePullBackOff", `Back-off pulling image "db:1"`)},
+		"the node's disk fails in a pull":   {main: fails("ImagePullBackOff", `Back-off pulling image "db:1": ErrImagePull: input/output error`), want: unready},
+		"a subPath of its volume fails":     {main: fails("CreateContainerConfigError", `failed to prepare subPath for volumeMount "data"`), want: unready},
+		"its environment lacks a Secret":    {main: fails("CreateContainerConfigError", `secret "db" not found`)},
 		"its image lacks the command":       {main: after("StartError", `runc create failed: exec: "dbd": executable file not found in $PATH`, waits("CrashLoopBackOff"))},
 		"an init container runs":            {init: []v1.ContainerStatus{runs}, main: waits("PodInitializing")},
 		"an init container crashes":         {init: []v1.ContainerStatus{after("Error", "", waits("CrashLoopBackOff"))}, main: waits("PodInitializing")},

@@ -89,6 +89,10 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 	subjectOf, now := t.Subjects(), t.cfg.Clock.Now()
 
 	for name, o := range found {
+		if o.isOrdinaryStart(now) {
+			continue
+		}
+
 		e := t.explain(&o, activity{
 			moves:  slices.Concat(moves[o.node], moves[""]), // A volume that fails everywhere has a move without a node.
 			fences: fences[o.node], switchesOff: troubles.ByNode[o.node].Machine != 0, failingStorage: troubles.FailingStorage,

@@ -46,7 +46,8 @@ func (t *Tracker) find() map[string]outage {
 		if !known {
 			earlier = last[move.PodName(candidate.pod)] // The successor of a ReplicaSet's pod has another name.
 		}
-		if earlier.kind == status.Stuck && earlier.workloadAtFault && o.kind != status.Stuck {
+		wasNoOutage := earlier.workloadAtFault || earlier.isOrdinaryStart(t.cfg.Clock.Now())
+		if earlier.kind == status.Stuck && o.kind != status.Stuck && wasNoOutage {
 			earlier = outage{} // Its wait so far had nothing to do with this failure.
 		}
 
@@ -103,7 +104,8 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 func (t *Tracker) notReadySinceReturn() (waiting []outage) {
 	for _, pod := range t.unreadyPods(troubled) {
 		since := move.ReadyChangedAt(pod)
-		failsByItself := move.FailsProbes(pod) && !move.WaitsForMounts(pod)
+		failsProbes := move.FailsProbes(pod) || hasUnreadyInitContainer(pod)
+		failsByItself := failsProbes && !move.WaitsForMounts(pod)
 		if wasNeverReady(pod) || failsByItself || hasClosedGate(pod) {
 			continue
 		}

@@ -86,7 +86,7 @@ func (t *Tracker) hasRecovered(pod *v1.Pod, since time.Time) bool {
 // successorsIn returns the pods that have replaced those of a move.
 func (t *Tracker) successorsIn(m status.PastMove, pv *v1.PersistentVolume, known map[string]outage) []*v1.Pod {
 	return slices.DeleteFunc(t.usersOf(pv), func(pod *v1.Pod) bool {
-		if o, down := known[move.PodName(pod)]; down && o.node == m.From {
+		if o, down := known[move.PodName(pod)]; down && o.node == m.From && o.kind != status.Stuck {
 			return false
 		}
 		created := pod.CreationTimestamp.Time
@@ -193,13 +193,10 @@ func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m
 
 // hasOutage reports whether the outage of a move lasts.
 func (t *Tracker) hasOutage(pv *v1.PersistentVolume, m status.PastMove, found map[string]outage) bool {
-	for _, name := range m.Pods {
-		if _, down := found[name]; down {
-			return true
-		}
-	}
-	for _, o := range found {
-		if o.node == m.From && t.uses(o.pod, pv.Name) {
+	for name, o := range found {
+		isOfVolume := o.node == m.From && t.uses(o.pod, pv.Name)
+		isOfMove := isOfVolume || slices.Contains(m.Pods, name)
+		if isOfMove && o.kind != status.Stuck {
 			return true
 		}
 	}
@@ -229,7 +226,7 @@ func (t *Tracker) failureOf(pv *v1.PersistentVolume, m status.PastMove, known ma
 		failed = move.Earlier(failed, heartbeat)
 	}
 	for name, o := range known {
-		if o.node != m.From {
+		if o.node != m.From || o.isOrdinaryStart(t.cfg.Clock.Now()) {
 			continue
 		}
 		if slices.Contains(m.Pods, name) || t.uses(o.pod, pv.Name) {

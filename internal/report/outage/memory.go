@@ -69,7 +69,7 @@ func (o *outage) continueFrom(earlier outage, now time.Time) {
 		o.relapsed = true
 
 		// The node was probably failing already when the pod stopped being Ready.
-		if !move.IsReady(o.pod) {
+		if !move.IsReady(o.pod) && !wasNeverReady(o.pod) {
 			o.since = move.Earlier(o.since, move.Latest(move.ReadyChangedAt(o.pod), o.since.Add(-hangShowsWithin)))
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -50,7 +51,8 @@ func (f failure) hit(pod *v1.Pod) outage {
 // wasNeverReady reports whether a pod that is not Ready has been so since its kubelet first reported it.
 func wasNeverReady(pod *v1.Pod) bool {
 	scheduledAt := move.Latest(pod.CreationTimestamp.Time, kube.ConditionOf(pod, v1.PodScheduled).LastTransitionTime.Time)
-	return !move.PassesProbes(pod) && move.ReadyChangedAt(pod).Sub(scheduledAt) < firstReportWithin
+	passesProbes := move.PassesProbes(pod) && !hasUnreadyInitContainer(pod)
+	return !passesProbes && move.ReadyChangedAt(pod).Sub(scheduledAt) < firstReportWithin
 }
 
 // isAsWell reports whether a pod has reached a state. If the state is unknown, the pod only has to start.
@@ -69,29 +71,45 @@ func isAsWell(pod *v1.Pod, before status.PodState) bool {
 // follow passes an outage on to the pod's successor, and reports whether it lasts. It alone decides that: for the
 // tracker, for the record of a move, and for a command that finds no leader.
 func (t *Tracker) follow(o outage, evidence volume.NodeEvidence) (_ outage, down bool) {
-	o.runsTwice = false
 	if o.isActive() {
 		return o.onItsNode(), t.isStillDown(o)
 	}
 
 	successors := t.successorsOf(o)
+	o.runsTwice = t.runsTwice(o, successors, evidence)
+	if o.runsTwice {
+		return o, true
+	}
+
 	if len(successors) == 0 {
 		// Without a failure, nothing shows that a missing pod is more than a scale-down.
 		hasLeft := o.kind == status.Stuck && o.gone
 		return o, !hasLeft && t.needsSuccessor(o)
 	}
-	if t.runsTwice(o, successors, evidence) {
-		o.runsTwice = true
-		return o, true
-	}
 	for _, pod := range successors {
 		if !isAsWell(pod, o.before) {
-			return outage{failure: o.failure, pod: pod, isSuccessor: true}.onItsNode(), !t.hasRecovered(pod, o.since)
+			hasEnded := t.hasRecovered(pod, o.since) || o.wasReplacedBefore(pod)
+			return outage{failure: o.failure, pod: pod, isSuccessor: true}.onItsNode(), !hasEnded
 		}
 	}
 
 	// The Ready pods may be the other replicas on a shared claim.
 	return o, move.IsOwnedBy(o.pod, "ReplicaSet") && t.lacksReplicas(o.pod)
+}
+
+// wasReplacedBefore reports whether a pod's trouble came after the end of this outage. The old pod of a ReplicaSet stays
+// on its dead node for as long as that is down, and must not be blamed for each later restart.
+func (o outage) wasReplacedBefore(pod *v1.Pod) bool {
+	if isRemembered := !o.hitAt.IsZero(); isRemembered || o.gone {
+		return false
+	}
+
+	endedAt := move.ReadyChangedAt(o.pod)
+	if o.pod.DeletionTimestamp != nil {
+		endedAt = o.pod.DeletionTimestamp.Time
+	}
+	hasWorked := move.HasStarted(pod) && !wasNeverReady(pod)
+	return hasWorked || pod.CreationTimestamp.After(endedAt.Add(successorWithin))
 }
 
 // onItsNode names the node of a stuck pod, which may have changed. Any other outage keeps the node of its failure.
@@ -114,13 +132,24 @@ func (t *Tracker) isStillDown(o outage) bool {
 	return isInDoubt && t.cfg.Clock.Since(o.hitAt) < soundAfter
 }
 
-// runsTwice reports whether Kubernetes has started a second writer beside a pod whose machine still shows life.
+// runsTwice reports whether Kubernetes has started a second writer on another node, while the pod may still write.
 func (t *Tracker) runsTwice(o outage, successors []*v1.Pod, evidence volume.NodeEvidence) bool {
-	_, isAlive := evidence.Alive[o.pod.Spec.NodeName]
-	if o.gone || !isAlive || t.isCutOff(o.pod) {
+	node := o.pod.Spec.NodeName
+	runsElsewhere := func(pod *v1.Pod) bool { return move.HasStarted(pod) && pod.Spec.NodeName != node }
+	if !slices.ContainsFunc(successors, runsElsewhere) || !t.reader.AdmitsSecondWriter(o.pod) || t.isCutOff(o.pod) {
 		return false
 	}
-	return slices.ContainsFunc(successors, move.HasStarted) && t.reader.FateOf(o.pod).SecondWriter
+
+	// A force-delete stops no program. Only the kubelet does, once it is back.
+	_, showsLife := evidence.Alive[node]
+	if o.gone {
+		return o.runsTwice && showsLife
+	}
+
+	state, _ := t.stateOf(node)
+	outlivesGracePeriod := state.Phase() < nodestate.Overdue && t.cannotStop(o.pod)
+	mayRun := showsLife || outlivesGracePeriod
+	return mayRun && slices.ContainsFunc(o.pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running != nil })
 }
 
 // isCutOff reports whether a network fence keeps a pod's node from one of its volumes. The pod may still be Ready.

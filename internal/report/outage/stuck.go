@@ -13,6 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 const (
@@ -22,25 +23,40 @@ const (
 	maxQuote     = 500
 )
 
-// stuck returns the pods that cannot start or stop, whether or not a failure is known.
+// stuck returns the pods that wait to start or cannot stop, whether or not a failure is known.
 func (t *Tracker) stuck() (stuck []outage) {
 	for _, pod := range slices.Concat(t.unreadyPods(troubled), t.unreadyPods(unscheduled)) {
-		if since := waitingSince(pod); isService(pod) && !since.IsZero() && t.cfg.Clock.Since(since) >= startsWithin {
+		// It is normal for a Job to wait until a node has room.
+		isQueued := pod.Spec.NodeName == "" && !isService(pod)
+		if since := waitingSince(pod); !since.IsZero() && ownerOf(pod).Kind != "" && !isQueued {
 			stuck = append(stuck, outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: since}, pod: pod})
 		}
 	}
+
 	for _, pod := range t.unreadyPods(terminating) {
+		if !t.cannotStop(pod) {
+			continue
+		}
+
+		// A successor that waits for this pod is stuck itself. One that does not wait may be a second writer.
 		o := outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: stoppedAt(pod)}, pod: pod}
-		// A successor that waits for this pod is stuck itself.
-		if t.cannotStop(pod) && len(t.successorsOf(o)) == 0 {
+		if successors := t.successorsOf(o); len(successors) == 0 || t.runsTwice(o, successors, volume.NodeEvidence{}) {
 			stuck = append(stuck, o)
 		}
 	}
 	return stuck
 }
 
-func (t *Tracker) cannotStop(pod *v1.Pod) bool {
-	return pod.DeletionTimestamp != nil && t.cfg.Clock.Since(stoppedAt(pod)) >= stopsWithin
+// isOrdinaryStart reports whether a pod has not waited for long enough to count as down. Its wait is followed all the
+// same, because a successor takes it over.
+func (o *outage) isOrdinaryStart(now time.Time) bool {
+	return o.kind == status.Stuck && now.Sub(o.since) < startsWithin && !isOverdueToStop(o.pod, now)
+}
+
+func (t *Tracker) cannotStop(pod *v1.Pod) bool { return isOverdueToStop(pod, t.cfg.Clock.Now()) }
+
+func isOverdueToStop(pod *v1.Pod, now time.Time) bool {
+	return pod.DeletionTimestamp != nil && now.Sub(stoppedAt(pod)) >= stopsWithin
 }
 
 // stoppedAt is the end of a deleted pod's grace period. Its kubelet's last deletion takes that period back, so the
@@ -96,7 +112,7 @@ func (t *Tracker) explainStart(pod *v1.Pod) explanation {
 func (t *Tracker) explainOtherAttachment(pod *v1.Pod, va *storagev1.VolumeAttachment) move.Finding {
 	f := explainDetach(va).why
 	f.Reason = move.AwaitingAttach
-	if t.waitsForWorkingPod(pod) {
+	if len(t.holdersOfVolumes(pod)) > 0 {
 		f.Detail = "another pod works with the volume on node " + va.Spec.NodeName + ", and only one node can have it"
 		f.Remedy = "give each pod a claim of its own; for the update of a Deployment, use the strategy Recreate"
 	}

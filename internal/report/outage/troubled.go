@@ -29,7 +29,7 @@ func indexUnreadyNode(node *v1.Node) []string {
 
 func indexUnreadyPod(pod *v1.Pod) []string {
 	switch {
-	case kube.Unschedulable(pod) && isActive(pod) && len(kube.ClaimNames(pod)) > 0:
+	case pod.Spec.NodeName == "" && len(pod.Spec.SchedulingGates) == 0 && isActive(pod) && len(kube.ClaimNames(pod)) > 0:
 		return []string{unscheduled}
 	case len(indexStatefulPod(pod)) == 0:
 		return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/tools/pager"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -30,9 +32,14 @@ const (
 	eventCountsFor = 15 * time.Minute
 )
 
-// specErrors are the reasons for which a container waits if its pod names an image, a Secret or a ConfigMap that is
-// missing.
-var specErrors = sets.New("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull", "CreateContainerConfigError")
+// The reason for which a container waits is the same whether its spec is wrong, or the node's disk or a volume has failed.
+// Only the message tells them apart.
+var (
+	badConfig = regexp.MustCompile(`couldn't find key|runAsNonRoot`)
+	badImage  = regexp.MustCompile(`(?i)not ?found|manifest unknown|does not exist|denied|unauthorized|forbidden|no match for platform`)
+	// backOffWithoutCause is how a kubelet before 1.32 reports any failed pull between its attempts.
+	backOffWithoutCause = regexp.MustCompile(`^Back-off pulling image "[^"]*"$`)
+)
 
 // missingObjects has the time at which each pod's kubelet last reported a missing Secret or ConfigMap.
 type missingObjects struct {
@@ -47,22 +54,30 @@ func (t *Tracker) isWorkloadAtFault(o outage) bool {
 		return false
 	}
 	if o.kind == status.Stuck {
-		return hasSpecError(o.pod) || t.lacksObject(o.pod) || t.waitsForWorkingPod(o.pod)
+		return hasSpecError(o.pod) || t.lacksObject(o.pod) || t.waitsForOtherReplica(o.pod)
 	}
 
 	// The program was not Ready before the failure either. A node that fails again is the more likely cause.
 	return o.stayed && !o.relapsed && isAsWell(o.pod, o.before) && !t.isCutOff(o.pod)
 }
 
-// waitsForWorkingPod reports whether a pod on another node works with a volume that only one node can have, as in the
-// rolling update of a Deployment.
-func (t *Tracker) waitsForWorkingPod(pod *v1.Pod) bool {
-	worksElsewhere := func(other *v1.Pod) bool { return move.Runs(other) && other.Spec.NodeName != pod.Spec.NodeName }
-	return slices.ContainsFunc(t.reader.VolumesOf(pod), func(pv *v1.PersistentVolume) bool {
-		return t.reader.GivesToOneNode(pv) && slices.ContainsFunc(t.usersOf(pv), worksElsewhere)
-	})
+// waitsForOtherReplica reports whether a workload works with a volume for which a further pod waits, as in the rolling
+// update of a Deployment. A StatefulSet's pod has its claim to itself, so it is down whatever keeps the volume.
+func (t *Tracker) waitsForOtherReplica(pod *v1.Pod) bool {
+	return !move.IsOwnedBy(pod, "StatefulSet") && slices.ContainsFunc(t.holdersOfVolumes(pod), isService)
 }
 
+// holdersOfVolumes returns the pods that run on other nodes with a volume of this pod that only one node can have.
+func (t *Tracker) holdersOfVolumes(pod *v1.Pod) (holders []*v1.Pod) {
+	for _, pv := range t.reader.VolumesOf(pod) {
+		if t.reader.GivesToOneNode(pv) {
+			holders = append(holders, t.usersOf(pv)...)
+		}
+	}
+	return slices.DeleteFunc(holders, func(other *v1.Pod) bool { return !move.Runs(other) || other.Spec.NodeName == pod.Spec.NodeName })
+}
+
+// hasSpecError reports whether a container waits for an image, a command, a Secret or a ConfigMap that is missing.
 func hasSpecError(pod *v1.Pod) bool {
 	container := nextContainer(pod)
 	if container == nil {
@@ -73,7 +88,16 @@ func hasSpecError(pod *v1.Pod) bool {
 	if ended := lastEndOf(container); ended != nil && strings.Contains(ended.Message, `exec: "`) {
 		return true
 	}
-	return container.State.Waiting != nil && specErrors.Has(container.State.Waiting.Reason)
+
+	switch waiting := ptr.Deref(container.State.Waiting, v1.ContainerStateWaiting{}); waiting.Reason {
+	case "InvalidImageName", "ErrImageNeverPull":
+		return true
+	case "ErrImagePull", "ImagePullBackOff":
+		return badImage.MatchString(waiting.Message) || backOffWithoutCause.MatchString(waiting.Message)
+	case "CreateContainerConfigError":
+		return kube.NamesMissingObject(waiting.Message) || badConfig.MatchString(waiting.Message)
+	}
+	return false
 }
 
 // lacksObject reports whether a pod waits for a Secret or a ConfigMap. A new leader assumes so for the seconds until it
@@ -101,8 +125,12 @@ func (t *Tracker) readMissingObjects(ctx context.Context, outages map[string]out
 	waiting := map[types.UID]*v1.Pod{}
 	namespaces := sets.New[string]()
 	for _, o := range outages {
-		if o.kind == status.Stuck && o.isActive() && mayLackObject(o.pod) {
-			waiting[o.pod.UID] = o.pod
+		if !o.isActive() || !mayLackObject(o.pod) {
+			continue
+		}
+
+		waiting[o.pod.UID] = o.pod
+		if o.kind == status.Stuck && !o.isOrdinaryStart(t.cfg.Clock.Now()) {
 			namespaces.Insert(o.pod.Namespace)
 		}
 	}
@@ -114,23 +142,31 @@ func (t *Tracker) readMissingObjects(ctx context.Context, outages map[string]out
 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	otherErrorAt := map[types.UID]time.Time{}
 	var errs []error
 	for namespace := range namespaces {
-		err := t.forEachFailedMount(ctx, namespace, func(event *v1.Event) {
-			if pod := waiting[event.InvolvedObject.UID]; pod != nil && t.isAboutOwnObject(event, pod) {
+		err := t.forEachWarning(ctx, namespace, func(event *v1.Event) {
+			switch pod := waiting[event.InvolvedObject.UID]; {
+			case pod == nil:
+			case event.Reason != "FailedMount":
+				otherErrorAt[pod.UID] = move.Latest(otherErrorAt[pod.UID], event.LastTimestamp.Time)
+			case t.isAboutOwnObject(event, pod):
 				reportedAt[pod.UID] = move.Latest(reportedAt[pod.UID], event.LastTimestamp.Time)
 			}
 		})
 		errs = append(errs, err)
 	}
 
+	// A later error of another kind shows that the Secret is there now, or is not all that is wrong.
+	maps.DeleteFunc(reportedAt, func(uid types.UID, at time.Time) bool { return otherErrorAt[uid].After(at) })
+
 	t.missingObjects.Store(&missingObjects{reportedAt: reportedAt, readAt: t.cfg.Clock.Now()})
 	return errors.Join(errs...)
 }
 
-func (t *Tracker) forEachFailedMount(ctx context.Context, namespace string, visit func(*v1.Event)) error {
+func (t *Tracker) forEachWarning(ctx context.Context, namespace string, visit func(*v1.Event)) error {
 	list := pager.New(kube.Pages(t.cfg.Client.CoreV1().Events(namespace).List))
-	err := list.EachListItem(ctx, metav1.ListOptions{FieldSelector: "reason=FailedMount"}, func(obj runtime.Object) error {
+	err := list.EachListItem(ctx, metav1.ListOptions{FieldSelector: "type=" + v1.EventTypeWarning}, func(obj runtime.Object) error {
 		if event, ok := obj.(*v1.Event); ok {
 			visit(event)
 		}

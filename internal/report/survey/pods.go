@@ -4,6 +4,7 @@ import (
 	"context"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
@@ -41,10 +42,12 @@ func (s *Surveyor) forecast(ctx context.Context, nodes []string) ([]status.Pod, 
 	}
 	move.Qualify(pods, checks...)
 
+	allNodes, _ := s.cfg.Informers.Core().V1().Nodes().Lister().List(labels.Everything()) // listers do not fail
+	reader := s.reader.WithNodes(allNodes)
 	for i := range pods {
 		if pod := get[v1.Pod](s.pods, pods[i].Namespace+"/"+pods[i].Name); pod != nil && !isProtectedFromAll(&pods[i]) {
 			s.fitRemediesToStorage(&pods[i], pod)
-			s.addFate(&pods[i], pod)
+			addFate(&pods[i], reader.FateOf(pod))
 		}
 	}
 	return pods, nil
@@ -55,8 +58,13 @@ func isProtectedFromAll(p *status.Pod) bool {
 }
 
 // addFate adds what Kubernetes would do with a pod that ha-sidecar leaves on a failed node.
-func (s *Surveyor) addFate(p *status.Pod, pod *v1.Pod) {
-	fate := s.reader.FateOf(pod)
+func addFate(p *status.Pod, fate move.Fate) {
+	// A pod whose volumes are not ours has no outcome, but its user must know of this danger too.
+	if p.DeadNode.Result == "" && fate.SecondWriter {
+		row := move.NotWatched.Forecast()
+		p.DeadNode = status.Outcome{Result: status.Blocked, Reason: string(row.Reason), Message: row.Meaning, Remedy: row.Remedy}
+	}
+
 	for _, o := range []*status.Outcome{&p.DeadNode, &p.Stopped, &p.PowerLoss} {
 		isLeftAlone := o.Result == status.Blocked || o.Observed
 		o.Replaced = isLeftAlone && fate.Replaced

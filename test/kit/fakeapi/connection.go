@@ -233,7 +233,7 @@ func (c *Connection) selector(r Request, query url.Values) func(Object) bool {
 		}
 		if event, ok := obj.(*v1.Event); ok {
 			known["involvedObject.uid"] = string(event.InvolvedObject.UID)
-			known["reason"] = event.Reason
+			known["type"] = event.Type
 		}
 		return byFields.Matches(known) && byLabels.Matches(labels.Set(obj.GetLabels()))
 	}

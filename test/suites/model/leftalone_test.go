@@ -6,12 +6,97 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
-// This file checks the forecast for a pod that ha-sidecar would leave alone.
+// This file has the pods that ha-sidecar leaves alone: their forecast, and the second writer that Kubernetes may start.
+
+func withFileUser(s setup) setup {
+	s.prepare = func(w *world) { w.addFileUser("notes", "n4") }
+	return s
+}
+
+func TestSecondWriterPagesBeforeItStartsAndWhileItRuns(t *testing.T) {
+	for name, before := range map[string]func(*v1.Node){"without warning": func(*v1.Node) {}, "in maintenance": cordon} {
+		t.Run(name, func(t *testing.T) {
+			play(t, withFileUser(onlyDetach), func(w *world) {
+				w.do(func() { w.keepWorkloads("notes") })
+				w.do(func() { w.editNode("n4", before) })
+				w.run(time.Minute)
+
+				w.each(stopKubelet, "n4")
+				w.awaitPage(5 * time.Minute)
+				w.await("one pod writes", 0, func() bool { return len(w.writersOf("notes")) == 1 })
+
+				w.await("two pods write", 6*time.Minute, func() bool { return len(w.writersOf("notes")) == 2 })
+				w.run(5 * time.Second)
+				w.wantPageFor(10*time.Minute, func() {})
+				w.wantMention(w.status().Instance.Outages, "SecondWriter", "scale the workload to zero")
+
+				w.each(func(m *machine) { m.ailments = ailments{} }, "n4")
+				w.await("one pod writes", time.Minute, w.allRun)
+				w.run(3 * time.Minute)
+				w.wantNoPageFor(time.Minute)
+			})
+		})
+	}
+}
+
+func TestForceDeleteDoesNotEndThePageForASecondWriter(t *testing.T) {
+	play(t, withFileUser(onlyDetach), func(w *world) {
+		w.do(func() { w.keepWorkloads("notes") })
+		w.each(stopKubelet, "n4")
+		w.await("two pods write", 8*time.Minute, func() bool { return len(w.writersOf("notes")) == 2 })
+		w.run(time.Minute)
+
+		w.do(func() { w.forceDelete("notes-first") })
+		w.wantPageFor(5*time.Minute, func() {})
+	})
+}
+
+func TestSecondWriterBesideAStalledKubeletPages(t *testing.T) {
+	play(t, withFileUser(onlyDetach), func(w *world) {
+		w.do(func() { w.keepWorkloads("notes") })
+		w.each(func(m *machine) {
+			stallKubelet(m)
+			w.editNode(m.name, cordon)
+			w.deleteGracefully(w.pods["notes-first"])
+		}, "n4")
+
+		w.awaitPage(2*time.Minute + scrapeEvery)
+		w.wantMention(w.outageOf("notes-first"), "SecondWriter")
+	})
+}
+
+func TestNoRemedyPromisesThatAPauseKeepsAPodFromKubernetes(t *testing.T) {
+	play(t, withFileUser(setup{}), func(w *world) {
+		w.do(func() {
+			w.keepWorkloads("notes")
+			w.editNode("n4", cordon)
+		})
+		w.each(stopKubelet, "n4")
+
+		w.awaitPage(5 * time.Minute)
+		w.wantMention(w.outageOf("notes-first"), "second writer", "a pause would not keep")
+	})
+}
+
+func TestOldPodOnADeadNodeIsNotBlamedForALaterRollout(t *testing.T) {
+	play(t, withFileUser(onlyDetach), func(w *world) {
+		w.do(func() { w.keepWorkloads("notes") })
+		w.each(w.shutDown, "n4")
+		w.run(time.Hour)
+
+		w.do(func() {
+			w.slowMounts["notes"] = slowMount{stage: 20 * time.Second}
+			w.rollOut("notes")
+		})
+		w.wantNoPageFor(2 * time.Minute)
+	})
+}
 
 func TestForecastSaysWhetherKubernetesWouldStartASecondWriter(t *testing.T) {
 	withMode := func(mode v1.PersistentVolumeAccessMode) func(*world) {
@@ -34,7 +119,20 @@ func TestForecastSaysWhetherKubernetesWouldStartASecondWriter(t *testing.T) {
 		"ReadWriteMany":    {withMode(v1.ReadWriteMany), true, false},
 		"ReadWriteOncePod": {withMode(v1.ReadWriteOncePod), false, false},
 		"a StatefulSet":    {withPod(func(pod *v1.Pod) { pod.OwnerReferences[0].Kind = "StatefulSet" }), false, false},
-		"a toleration":     {withPod(func(pod *v1.Pod) { pod.Spec.Tolerations = staysForEver }), false, false},
+		"an in-tree volume": {func(w *world) {
+			source := v1.PersistentVolumeSource{NFS: &v1.NFSVolumeSource{Server: "nas", Path: "/notes"}}
+			fakeapi.Edit(w.api, "", "notes", func(pv *v1.PersistentVolume) { pv.Spec.PersistentVolumeSource = source })
+		}, true, true},
+		"an ephemeral disk too": {func(w *world) {
+			pod := w.podOf("notes")
+			owner := metav1.OwnerReference{APIVersion: "v1", Kind: "Pod", Name: pod.Name, UID: pod.UID, Controller: new(true)}
+			claim := metav1.ObjectMeta{Namespace: namespace, Name: pod.Name + "-scratch", UID: "scratch", OwnerReferences: []metav1.OwnerReference{owner}}
+			w.addBoundClaim(claim, "scratch", blockDriver, v1.ReadWriteOnce)
+			w.editPod(pod.Name, func(pod *v1.Pod) {
+				pod.Spec.Volumes = append(pod.Spec.Volumes, v1.Volume{Name: "scratch", VolumeSource: v1.VolumeSource{Ephemeral: &v1.EphemeralVolumeSource{}}})
+			})
+		}, true, true},
+		"a toleration": {withPod(func(pod *v1.Pod) { pod.Spec.Tolerations = staysForEver }), false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, withFileUser(onlyDetach), func(w *world) {

@@ -61,37 +61,6 @@ func TestOnlyMaintenanceThatWasAnnouncedDelaysThePage(t *testing.T) {
 	}
 }
 
-func withFileUser(s setup) setup {
-	s.prepare = func(w *world) { w.addFileUser("notes", "n4") }
-	return s
-}
-
-func TestSecondWriterPagesBeforeItStartsAndWhileItRuns(t *testing.T) {
-	for name, before := range map[string]func(*v1.Node){"without warning": func(*v1.Node) {}, "in maintenance": cordon} {
-		t.Run(name, func(t *testing.T) {
-			play(t, withFileUser(onlyDetach), func(w *world) {
-				w.do(func() { w.keepWorkloads("notes") })
-				w.do(func() { w.editNode("n4", before) })
-				w.run(time.Minute)
-
-				w.each(stopKubelet, "n4")
-				w.awaitPage(5 * time.Minute)
-				w.await("one pod writes", 0, func() bool { return len(w.writersOf("notes")) == 1 })
-
-				w.await("two pods write", 6*time.Minute, func() bool { return len(w.writersOf("notes")) == 2 })
-				w.run(5 * time.Second)
-				w.wantPageFor(10*time.Minute, func() {})
-				w.wantMention(w.status().Instance.Outages, "SecondWriter", "scale the workload to zero")
-
-				w.each(func(m *machine) { m.ailments = ailments{} }, "n4")
-				w.await("one pod writes", time.Minute, w.allRun)
-				w.run(3 * time.Minute)
-				w.wantNoPageFor(time.Minute)
-			})
-		})
-	}
-}
-
 func TestReadyNodeThatStartsNoPodPages(t *testing.T) {
 	for name, fault := range map[string]func(*machine){"cgroups": failCgroups, "sandboxes": failSandboxes, "a stall": stallKubelet} {
 		t.Run(name, func(t *testing.T) {
@@ -106,14 +75,28 @@ func TestReadyNodeThatStartsNoPodPages(t *testing.T) {
 }
 
 func TestRestartOfAStuckPodDoesNotDelayItsPage(t *testing.T) {
-	play(t, onlyDetach, func(w *world) {
-		w.each(failCgroups, "n1")
-		for range 2 {
-			w.do(func() { w.restartOnSameNode("db-1") })
-			w.run(2 * time.Minute)
-		}
-		w.awaitPage(time.Minute + scrapeEvery)
-	})
+	for _, every := range []time.Duration{30 * time.Second, 150 * time.Second} {
+		t.Run(every.String(), func(t *testing.T) {
+			play(t, onlyDetach, func(w *world) {
+				w.each(failCgroups, "n1")
+				for range 5 * time.Minute / every {
+					w.do(func() { w.restartOnSameNode("db-1") })
+					w.run(every)
+				}
+				w.awaitPage(scrapeEvery)
+			})
+		})
+	}
+}
+
+func TestJobOnANodeThatStartsNoPodPages(t *testing.T) {
+	s := onlyDetach
+	s.prepare = func(w *world) {
+		w.addJob("db-job", "n1", time.Hour)
+		w.keepWorkloads("db-job")
+		failSandboxes(w.machine("n1"))
+	}
+	play(t, s, func(w *world) { w.awaitPage(5*time.Minute + scrapeEvery) })
 }
 
 func TestPodThatFitsNoNodePages(t *testing.T) {
@@ -133,6 +116,13 @@ func TestPodThatFitsNoNodePages(t *testing.T) {
 				}, "n1")
 				w.await("the pod has no node", time.Minute, func() bool { return w.pods["db-1"] != nil && w.pods["db-1"].Spec.NodeName == "" })
 				w.wantFirstPageAfter(c.pagesAfter)
+
+				// Neither a later cordon nor a scheduler that does not answer ends the page.
+				w.do(func() {
+					w.editNode("n3", cordon)
+					w.editPod("db-1", func(pod *v1.Pod) { pod.Status.Conditions = nil })
+				})
+				w.wantPageFor(time.Minute, func() {})
 			})
 		})
 	}
