@@ -181,13 +181,17 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 
 		c := newCauses(w)
 		c.staysOff = p.staysOff && p.power
+		if !alone {
+			u.pager = newPagerJudge(w)
+		}
+
 		for now := time.Duration(0); now < comparedFor; now += time.Second {
 			w.do(func() {
 				p.strike(c, now)
 				u.observe(c)
 			})
-			if !alone && u.isScrapeDue(seconds(now)) {
-				u.scrape(w, seconds(now))
+			if !alone {
+				u.pager.observe()
 			}
 			w.run(time.Second)
 		}
@@ -248,7 +252,10 @@ func (p pairedHistory) compare(t *testing.T) (with, alone uptime) {
 	if alone.keptItsPod && !with.keptItsPod {
 		t.Error("the pod that has opted out is deleted, and Kubernetes alone keeps it")
 	}
-	if p.checkPager(t, with); t.Failed() {
+	if with.pager.fault != "" {
+		t.Error(with.pager.fault)
+	}
+	if t.Failed() {
 		t.Logf("the history is %v with %+v, %+v, %+v, %v, overridePDB %v, staysOff %v\n%s", p.incidents, p.protection, p.cluster, p.fragile, p.traits, p.overridesBudgets, p.staysOff, with.trace)
 	}
 	return with, alone

@@ -133,7 +133,25 @@ func (w *world) callDevice(plug string, a action, timeout time.Duration) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
+	if a == actionOff {
+		return w.recordOff(nodeOfPlug(plug), func() error { return device(ctx, a) })
+	}
 	return device(ctx, a)
+}
+
+// recordOff keeps unconfirmedOffs up to date around a call of "off".
+func (w *world) recordOff(node string, call func() error) error {
+	w.do(func() { w.unconfirmedOffs[node] = max(w.unconfirmedOffs[node], offIsUnderWay) })
+	err := call()
+
+	w.do(func() {
+		if err == nil {
+			delete(w.unconfirmedOffs, node)
+		} else {
+			w.unconfirmedOffs[node] = offHasFailed
+		}
+	})
+	return err
 }
 
 // wiredTo is the working device of a plug. It takes a second for each call.

@@ -50,7 +50,9 @@
 //	uptime        the comparison of both runs
 //	exemptions    the documented costs that this comparison allows
 //	rules         the critical alerts of the chart, read from its file
-//	pager         those alerts against the histories of alone
+//	pager         those alerts, as a user gets them
+//	deadlines     the judge of that pager, for the histories of alone and nights
+//	obstacles     the facts of a world that choose the time of a page
 //	ordinary      W15; days without a real failure
 //	hiccups       the events of those days that befall nodes
 //	upkeep        those that befall the storage and its driver
@@ -59,7 +61,8 @@
 //	aftermath     a second failure, whatever became of the first node
 //	truth         W11 and W12; checked in untidy histories
 //	obedience     a user who takes each remedy literally
-//	nights        histories in which the pager must fire if and only if a person is needed
+//	nights        histories with one event, which no user attends to until the pager fires
+//	nightevents   those events
 //	responder     the user on call in those, who does what status prints
 //
 // TestRandomFaults plays random histories. TestVariants plays shorter ones several times, each time with one thing

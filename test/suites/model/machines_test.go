@@ -202,6 +202,7 @@ func (w *world) runKubelet(m *machine) {
 }
 
 func (w *world) renew(m *machine) {
+	delete(w.unconfirmedOffs, m.name)
 	m.started, m.renewed, m.renewAt = true, time.Now(), time.Now().Add(cmp.Or(m.renewsEvery, m.renewInterval()))
 	if fakeapi.Get[coordinationv1.Lease](w.api, v1.NamespaceNodeLease, m.name) == nil {
 		w.api.Add(newLease(m))

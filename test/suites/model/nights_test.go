@@ -8,14 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"k8s.io/apimachinery/pkg/types"
-
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// This file checks that a critical alert fires if and only if an outage needs a person, or has lasted 10 minutes.
+// This file has histories with one event, which no user attends to until the pager fires.
 
 const (
 	// watchedFor outlasts a page for a long outage. A pod that is still down after neverEndsAfter needs a person.
@@ -39,33 +36,52 @@ type night struct {
 	changeAfter     time.Duration
 	failingDevice   deviceFunc
 	shutdownReports lastReport
-	// mayEndEarly saves time: most histories end once all pods run and status lists none of them.
-	mayEndEarly bool
-	// changed is the workload that its user changes during the move, or "".
-	changed string
-	// pageDueAfter is when an outage that needs a person must have paged.
-	pageDueAfter time.Duration
+	startsNewPod    bool
+	// lastsAtLeast saves time: after it, a history ends once all pods run and status lists none of them.
+	lastsAtLeast time.Duration
+	// changedAt is when the user of quirkyWorkload last changed it. The world's lock guards it.
+	changedAt time.Time
 
-	// second counts from the event, and record has what the pods and the pager did in each one.
-	second int
-	record uptime
-	// shown has what status showed at some seconds, for the messages of the test.
-	shown map[int]string
+	judge *pagerJudge
+}
+
+// nightSeed is what a night is drawn from.
+type nightSeed struct {
+	number uint64
+	// quiet takes the event from quietEvents. Such a night has a stream of its own, so it changes no other night.
+	quiet bool
+}
+
+func (s nightSeed) String() string {
+	if s.quiet {
+		return fmt.Sprint(s.number, "/quiet")
+	}
+	return fmt.Sprint(s.number)
+}
+
+func nightSeeds(numbers ...uint64) (seeds []nightSeed) {
+	for _, number := range numbers {
+		seeds = append(seeds, nightSeed{number: number})
+	}
+	return seeds
 }
 
 // TestOnCall leaves each history unattended, judges the pager, and then follows status. It plays a history that has
-// paged again, and follows status at the first page.
+// paged again, and follows status at the first page. Each third seed also has a night with one of quietEvents.
 func TestOnCall(t *testing.T) {
-	var seeds []uint64
-	for i := range *histories {
-		seeds = append(seeds, *firstSeed+i)
+	var seeds []nightSeed
+	for number := *firstSeed; number < *firstSeed+*histories; number++ {
+		seeds = append(seeds, nightSeed{number: number})
+		if number%3 == 0 {
+			seeds = append(seeds, nightSeed{number: number, quiet: true})
+		}
 	}
-	logTotals(t, playNights(t, asDrawn, seeds...))
+	logTotals(t, playNights(t, asDrawn, seeds))
 }
 
 // None of the first seeds pages. These have two hung members of etcd, a failing detach and a disruption budget.
 func TestAdviceEndsOutagesThatPage(t *testing.T) {
-	if totals := playNights(t, withoutMonitor, 23, 49, 111); totals["endedByTheCommand"] == 0 || totals["endedByTheRepair"] == 0 {
+	if totals := playNights(t, withoutMonitor, nightSeeds(23, 49, 111)); totals["endedByTheCommand"] == 0 || totals["endedByTheRepair"] == 0 {
 		t.Errorf("these seeds no longer try both a command and a repair: %v", totals)
 	}
 }
@@ -73,7 +89,7 @@ func TestAdviceEndsOutagesThatPage(t *testing.T) {
 // These have a drained node beside a hiccup, a pod that waits for the trial of others, the limit on holds, a pod that
 // fits only its held node, a new mount beside a stale one, a reboot that is not confirmed, and a lower ordinal.
 func TestOutageBehindAnotherWaitIsJudgedByItsEnd(t *testing.T) {
-	playNights(t, withoutMonitor, 98, 164, 185, 285, 20135, 20319, 20895)
+	playNights(t, withoutMonitor, nightSeeds(98, 164, 185, 285, 20135, 20319, 20895))
 }
 
 func asDrawn(*setup) {}
@@ -81,23 +97,23 @@ func asDrawn(*setup) {}
 // withoutMonitor is for seeds that were chosen for what happens when the kubelets report the health of volumes.
 func withoutMonitor(s *setup) { s.nodeMonitor = false }
 
-func playNights(t *testing.T, adjust func(*setup), seeds ...uint64) map[string]int {
+func playNights(t *testing.T, adjust func(*setup), seeds []nightSeed) map[string]int {
 	t.Helper()
 	totals := map[string]int{}
 	for _, seed := range seeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+		t.Run(seed.String(), func(t *testing.T) {
 			var paged bool
 			totals["nights"]++
 			playNight(t, seed, adjust, totals, func(n *night) {
 				n.leaveUnattended()
-				if paged = len(n.record.pagedAt) > 0; paged {
+				if paged = n.judge.hasPaged; paged {
 					totals["nightsWithAPage"]++
 					n.followStatus()
 				}
 			})
-			if paged {
+			if paged && !t.Failed() {
 				playNight(t, seed, adjust, totals, func(n *night) {
-					n.watch(watchedFor, func() bool { return len(n.record.pagedAt) > 0 })
+					n.watch(neverEndsAfter, func() bool { return n.judge.hasPaged })
 					n.followStatus()
 				})
 			}
@@ -106,23 +122,27 @@ func playNights(t *testing.T, adjust func(*setup), seeds ...uint64) map[string]i
 	return totals
 }
 
-func playNight(t *testing.T, seed uint64, adjust func(*setup), totals map[string]int, attend func(*night)) {
+func playNight(t *testing.T, seed nightSeed, adjust func(*setup), totals map[string]int, attend func(*night)) {
 	t.Helper()
-	n := &night{
-		day: &day{history: newHistory(seed, 9)}, totals: totals, pageDueAfter: pagesWithin,
-		record: uptime{runs: map[string][]bool{}, uids: map[string][]types.UID{}}, shown: map[int]string{},
+	h := newHistory(seed.number, 9)
+	if seed.quiet {
+		h = h.about("quiet event")
 	}
+
+	n := &night{day: &day{history: h}, totals: totals}
 	s := n.drawSetup()
 	adjust(&s)
 
-	var begin func()
-	if n.oneIn(6) {
+	begin := n.strike
+	switch {
+	case seed.quiet:
+		n.drawQuietFailure()
+	case n.oneIn(6):
 		begin = n.drawOrdinaryEvent(s)
-	} else {
+	default:
 		n.drawFailure()
-		begin = n.strike
 	}
-	n.mayEndEarly = !n.oneIn(4)
+	n.lastsAtLeast = oneOf(h, watchedFor, rescuedWithin, rescuedWithin, rescuedWithin)
 
 	play(t, s, func(w *world) {
 		if !n.noPower {
@@ -130,6 +150,9 @@ func playNight(t *testing.T, seed uint64, adjust func(*setup), totals map[string
 		}
 		w.spreadRenewals()
 		w.await("all pods run", time.Minute, w.allRun)
+
+		n.judge = newPagerJudge(w)
+		w.afterStep = n.observe
 		begin()
 		attend(n)
 	})
@@ -147,6 +170,9 @@ func (n *night) drawSetup() (s setup) {
 		n.world, n.victim, n.other = w, w.machines[order[0]], w.machines[order[1]]
 		w.addReplicas(nightSet, n.victim.name)
 		w.addDiskUser(nightDeployment, n.victim.name)
+		if n.event == secondWriterEvent {
+			w.addFileUser(nightShareUser, n.victim.name)
+		}
 	}
 	return c.apply(s)
 }
@@ -177,6 +203,20 @@ func (n *night) drawFailure() {
 	}
 }
 
+// drawQuietFailure draws one of quietEvents, and for a third of the nights an obstacle.
+func (n *night) drawQuietFailure() {
+	h := n.history
+	n.event, _ = pick(h, quietEvents)
+	if h.oneIn(3) {
+		n.obstacle, _ = pick(h, nightObstacles)
+	}
+
+	n.quirkyWorkload = oneOf(h, nightPod, nightDeployment)
+	n.startsNewPod = h.oneIn(3)
+	n.changeAfter = h.seconds(20, 70)
+	n.failingDevice = oneOf(h, hangs, refuses)
+}
+
 func (n *night) strike() {
 	if n.quirk != "" {
 		n.do(func() { nightQuirks[n.quirk](n) })
@@ -192,7 +232,11 @@ func (n *night) strike() {
 	n.run(2 * time.Second)
 
 	n.logf("FAULT %s", n.describe())
-	n.do(func() { nightEvents[n.event](n) })
+	event, found := nightEvents[n.event]
+	if !found {
+		event = quietEvents[n.event]
+	}
+	n.do(func() { event(n) })
 }
 
 // drawOrdinaryEvent returns a function that scrapes while a tool lets the time pass. No tool removes a member of etcd.
@@ -210,72 +254,8 @@ func (n *night) drawOrdinaryEvent(s setup) (begin func()) {
 	return func() {
 		n.totals["ordinaryNights"]++
 		n.logf("EVENT %s", n.describe())
-		n.afterStep = n.observe
 		event(n.day)
 	}
-}
-
-// nightEvents last until a person repairs them, unless they say otherwise.
-var nightEvents = map[string]func(*night){
-	"a hang":               func(n *night) { hangKubelet(n.victim) },
-	"a partition":          func(n *night) { isolate(n.victim) },
-	"a kubelet that exits": func(n *night) { stopKubelet(n.victim) },
-	"a pulled cord":        func(n *night) { n.unplug(n.victim) },
-	"a shutdown":           func(n *night) { n.shutDown(n.victim) },
-	"a graceful shutdown": func(n *night) {
-		n.shutDownGracefully(n.victim, n.shutdownReports)
-		n.pageDueAfter = longOutagePagesWithin // It cannot be told from a reboot until the time for a boot is over.
-	},
-	"a crash and a quick boot": func(n *night) { n.reboot(n.victim) },
-	"a lost path":              func(n *night) { n.victim.broken.Insert(nightPod) },
-	"a node without storage":   func(n *night) { n.victim.losePaths(); n.victim.storageLost = true },
-	"lost paths on two nodes":  func(n *night) { n.victim.losePaths(); n.other.losePaths() },
-	"a restart of the NAS":     func(n *night) { n.restartNAS() },
-	"two hangs":                func(n *night) { hangKubelet(n.victim); hangKubelet(n.other) },
-	"a hang and a shutdown":    func(n *night) { hangKubelet(n.victim); n.shutDown(n.other) },
-}
-
-// nightObstacles take no pod down, but may keep one from moving.
-var nightObstacles = map[string]func(*night){
-	"a disruption budget": func(n *night) { n.addBudget(nightPod) },
-	"a hung attacher":     func(n *night) { n.attacher.down = n.detachFence },
-	"a failing detach":    func(n *night) { n.attacher.fails = n.detachFence },
-	"a failing device":    func(n *night) { n.devices[n.victim.name] = n.failingDevice },
-	"a pause":             func(n *night) { n.annotate(n.victim.name, volume.AnnotationPaused, "true") },
-	"no other node":       func(n *night) { n.confineToZone(n.victim) },
-	"a cordon": func(n *night) {
-		n.editNode(n.victim.name, cordon)
-		n.pageDueAfter = longOutagePagesWithin // The wait for the end of a maintenance does not page.
-	},
-}
-
-// quirkLead is how long before the event a workload gets its quirk.
-const quirkLead = 40 * time.Second
-
-// nightQuirks are what a workload or its user does, whatever becomes of its node.
-var nightQuirks = map[string]func(*night){
-	"a pod that is never Ready": func(n *night) { n.giveOwnFault(n.quirkyWorkload, failsReadiness) },
-	"a crash loop":              func(n *night) { n.giveOwnFault(n.quirkyWorkload, crashLoops) },
-	"a pod that owns a pod":     func(n *night) { n.addOwnedWorkload("db-disk", nightPod) },
-	"a scale to zero":           func(n *night) { n.duringMove(func(name string) { n.scaleWorkload(name, 0) }) },
-	"a deletion":                func(n *night) { n.duringMove(n.deleteWorkload) },
-	"a rollout":                 func(n *night) { n.duringMove(n.rollOut) },
-	"a scale to zero and back": func(n *night) {
-		n.duringMove(func(name string) {
-			n.scaleWorkload(name, 0)
-			n.later(20*time.Second, func() { n.do(func() { n.scaleWorkload(name, 1) }) })
-		})
-	},
-	"a new pod without its Secret": func(n *night) {
-		n.addReplicas("db-typo", n.lastMachine().name)
-		n.giveOwnFault("db-typo-0", lacksSecret)
-	},
-}
-
-func (n *night) duringMove(change func(workload string)) {
-	name := n.quirkyWorkload
-	n.changed = name
-	n.later(quirkLead+n.changeAfter+time.Second/2, func() { n.do(func() { change(name) }) })
 }
 
 func (n *night) describe() string {
@@ -285,31 +265,24 @@ func (n *night) describe() string {
 
 func (n *night) fail(format string, args ...any) {
 	n.t.Helper()
-	n.t.Fatalf("%s [second %d after %s]", fmt.Sprintf(format, args...), n.second, n.describe())
+	n.t.Fatalf("%s [after %s]", fmt.Sprintf(format, args...), n.describe())
 }
 
-// observe records a second. A workload that should not run is never down.
+// observe lets the judge see a second, and ends the history at the pager's first mistake.
 func (n *night) observe() {
-	n.do(func() {
-		for _, pod := range n.allWorkloads() {
-			n.record.runs[pod.Name] = append(n.record.runs[pod.Name], !n.shouldRun(pod.Name) || n.runsWell(pod.Name))
-			n.record.uids[pod.Name] = append(n.record.uids[pod.Name], "")
-		}
-	})
-	if n.second%seconds(scrapeEvery) == 0 {
-		before := n.pager.current
-		n.record.scrape(n.world, n.second)
-		if !slices.Equal(before, n.pager.current) || n.second == seconds(pagesWithin) {
-			n.shown[n.second] = fmt.Sprint(n.pager.current, describeOutages(n.outages()...))
-			n.logf("status shows %s", n.shown[n.second])
-		}
+	before := n.pager.current
+	scraped := n.judge.observe()
+	if n.judge.fault != "" {
+		n.fail("%s; status shows %s", n.judge.fault, describeOutages(n.outages()...))
 	}
-	n.second++
+
+	if scraped && !slices.Equal(before, n.pager.current) {
+		n.logf("status shows %s", describeOutages(n.outages()...))
+	}
 }
 
 // watch lets time pass, and reports whether done came true within it.
 func (n *night) watch(within time.Duration, done func() bool) bool {
-	n.afterStep = n.observe
 	for range seconds(within) {
 		if n.run(time.Second); done() {
 			return true
@@ -318,18 +291,7 @@ func (n *night) watch(within time.Duration, done func() bool) bool {
 	return false
 }
 
-func (n *night) isUp(workload string) bool { return n.record.runs[workload][n.second-1] }
-
-// down returns the workloads that were down in the last second.
-func (n *night) down() (names []string) {
-	for name := range n.record.runs {
-		if !n.isUp(name) {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
+func (n *night) allAreUp() bool { return len(n.judge.down()) == 0 }
 
 // outages returns the pods that status lists as down, in its order.
 func (n *night) outages() []status.Outage {
@@ -353,50 +315,12 @@ func describeOutages(outages ...status.Outage) string {
 	return b.String()
 }
 
-// shownAt returns the last answer of status that was kept until a second.
-func (n *night) shownAt(second int) string {
-	for second > 0 && n.shown[second] == "" {
-		second--
-	}
-	return n.shown[second]
-}
-
-// wasCuredByReboot reports whether a pod that fits only its failed node ran again because the power fence rebooted
-// that machine. Such a pod pages on purpose, since a reboot cures no broken hardware (ADR 57).
-func (n *night) wasCuredByReboot(g gap) bool {
-	confined := n.obstacle == "no other node" && g.pod == firstPodOf(n.victim.name)
-	return confined && g.to < n.second && n.count("off "+n.victim.name) > 0
-}
-
-// leaveUnattended watches the pods for long enough to know which of them need a person, and then judges the pager.
+// leaveUnattended watches the pods for long enough to know which of them need a person.
 func (n *night) leaveUnattended() {
-	n.watch(watchedFor, func() bool {
-		return n.mayEndEarly && n.second%seconds(rescuedWithin) == 0 && len(n.down()) == 0 && len(n.outages()) == 0
+	n.run(n.lastsAtLeast)
+	n.watch(neverEndsAfter-n.lastsAtLeast, func() bool {
+		return n.allAreUp() && len(n.pager.current) == 0 && len(n.outages()) == 0
 	})
-	n.watch(neverEndsAfter-watchedFor, func() bool { return len(n.down()) == 0 })
-	gaps := n.record.gaps()
-	for _, g := range gaps {
-		after, total := longOutagePagesWithin, "outagesThatEndedUnattended"
-		if g.to == n.second {
-			after, total = min(after, n.record.allowForLimits(g, n.pageDueAfter)), "outagesThatNeededAPerson"
-		}
-		if n.wasCuredByReboot(g) && len(n.record.pagedAt) > 0 {
-			n.totals["pagesForAPodThatARebootCured"]++
-		}
-		if n.totals[total]++; n.record.missesPage(g, after) {
-			n.fail("no page within %v: pod %s is down from second %d to %d, the first page is at %v, and status showed %s",
-				after, g.pod, g.from, g.to, n.record.pagedAt[:min(1, len(n.record.pagedAt))], n.shownAt(g.from+seconds(after)))
-		}
-	}
-	for _, at := range n.record.pagedAt {
-		explains := func(g gap) bool {
-			// The age of an outage counts from the node's last heartbeat, and its end shows with the next one.
-			endedByItsUser := g.pod == n.changed && n.obstacle == "a pause"
-			deserves := g.to == n.second || endedByItsUser || n.wasCuredByReboot(g) || at >= g.from+seconds(longOutage-renewInterval)
-			return deserves && at >= g.from && at <= g.to+seconds(renewInterval)
-		}
-		if !slices.ContainsFunc(gaps, explains) {
-			n.fail("a page without need at second %d: the pods were down in %v, and status showed %s", at, gaps, n.shownAt(at))
-		}
-	}
+
+	n.judge.addOutagesTo(n.totals, "")
 }

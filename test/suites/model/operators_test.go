@@ -111,5 +111,7 @@ func (w *world) checkBudget(name string) error {
 	if fakeapi.Get[policyv1.PodDisruptionBudget](w.api, namespace, name) == nil {
 		return nil
 	}
+
+	w.deniedEvictions.Insert(pod.UID)
 	return apierrors.NewTooManyRequests("Cannot evict pod as it would violate the pod's disruption budget.", 0)
 }

@@ -46,9 +46,7 @@ func TestKubeletThatNeverReconnectsOpensTheBreaker(t *testing.T) {
 		w.run(2 * time.Minute)
 
 		w.wantNoStorageFence()
-		if w.pages(); !w.pager.breakerOpen {
-			t.Error("the breaker is closed")
-		}
+		w.wantGauge("ha_sidecar_failover_breaker_open", 1)
 	})
 }
 

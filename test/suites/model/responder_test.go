@@ -27,21 +27,21 @@ const (
 
 // followStatus attends to the first outage that pages, until all pods run and the pager is silent.
 func (n *night) followStatus() {
-	for range 2 * len(n.record.runs) {
-		if !n.watch(longOutagePagesWithin, func() bool { return len(n.down()) == 0 || len(n.pager.current) > 0 }) {
-			n.fail("the pager is silent while %v stay down: %s", n.down(), describeOutages(n.outages()...))
+	for range 2 * len(n.allWorkloads()) {
+		if !n.watch(longOutagePagesWithin, func() bool { return n.allAreUp() || len(n.pager.current) > 0 }) {
+			n.fail("the pager is silent while %v stay down: %s", n.judge.down(), describeOutages(n.outages()...))
 		}
 		outages := n.outages()
 		if i := slices.IndexFunc(outages, func(o status.Outage) bool { return o.Pages }); i >= 0 {
 			n.attendTo(referredTo(outages[i], outages))
 		}
 		// The other pods of the node have this long to follow.
-		recovered := len(n.down()) == 0
+		recovered := n.allAreUp()
 		if n.watch(visibleWithin+scrapeEvery, func() bool { return false }); recovered && len(n.pager.current) == 0 {
 			return
 		}
 	}
-	n.fail("the page %v does not end, with %v down: %s", n.pager.current, n.down(), describeOutages(n.outages()...))
+	n.fail("the page %v does not end, with %v down: %s", n.pager.current, n.judge.down(), describeOutages(n.outages()...))
 }
 
 // referredTo returns the outage of the pod that a remedy says to bring back first, or else o itself.
@@ -56,15 +56,14 @@ func referredTo(o status.Outage, outages []status.Outage) status.Outage {
 
 // attendTo follows the advice for one outage, which must end by it while nothing else goes down.
 func (n *night) attendTo(o status.Outage) {
-	workload, advice, downBefore := o.Name, describeOutages(o), n.down()
-	if n.record.runs[workload] == nil {
-		workload = workload[:strings.LastIndex(workload, "-")]
-	}
-	if recent := n.record.runs[workload][max(0, n.second-seconds(visibleWithin)):]; !slices.Contains(recent, false) {
+	workload, advice, downBefore := n.workloadNamed(o.Name), describeOutages(o), n.judge.down()
+	if n.judge.outages[workload] == nil {
 		n.fail("a pod pages that no failure keeps down: %s", advice)
 	}
+
+	readAt := time.Now()
 	// The pod may be about to start because of the previous advice.
-	if n.watch(readingTakes, func() bool { return n.isUp(workload) }) {
+	if n.watch(readingTakes, func() bool { return !n.judge.isDown(workload) }) {
 		return
 	}
 	n.logf("the user follows %s", advice)
@@ -81,7 +80,7 @@ func (n *night) attendTo(o status.Outage) {
 			n.runCommand(command, advice)
 		}
 	})
-	ended := n.watch(within, func() bool { n.wantNoHarm(downBefore, advice); return n.isUp(workload) })
+	ended := n.watch(within, func() bool { n.wantNoHarm(downBefore, readAt, advice); return !n.judge.isDown(workload) })
 	switch {
 	case ended && o.Command == "":
 		n.totals["endedByTheRepair"]++
@@ -94,6 +93,14 @@ func (n *night) attendTo(o status.Outage) {
 	default:
 		n.fail("the advice does not end the outage within %v: %s; now status shows %s", within, advice, describeOutages(n.outages()...))
 	}
+}
+
+// workloadNamed returns the workload of a pod that status lists. That pod may no longer exist.
+func (n *night) workloadNamed(pod string) string {
+	if slices.ContainsFunc(n.allWorkloads(), func(template *v1.Pod) bool { return template.Name == pod }) {
+		return pod
+	}
+	return pod[:strings.LastIndex(pod, "-")]
 }
 
 // attacherFaultIsHidden reports whether the attacher is broken, and has had no work by which that could show.
@@ -115,15 +122,15 @@ func (n *night) deviceFaultIsHidden(o status.Outage) bool {
 }
 
 // wantNoHarm leaves out a pod that stops with its owner, and the workload that its user changes.
-func (n *night) wantNoHarm(downBefore []string, advice string) {
+func (n *night) wantNoHarm(downBefore []string, readAt time.Time, advice string) {
 	n.do(func() {
 		if !n.hasControlPlane() {
 			n.fail("the advice ends the quorum of etcd: %s", advice)
 		}
-		for _, name := range n.down() {
+		for _, name := range n.judge.down() {
 			owner := n.templateOf(name).OwnerReferences[0]
 			followsOwner := owner.Kind == "Pod" && slices.Contains(downBefore, owner.Name)
-			justChanged := name == n.changed && n.second < seconds(rescuedWithin)
+			justChanged := name == n.quirkyWorkload && n.changedAt.After(readAt.Add(-visibleWithin))
 			sharesStaleMount := n.event == "a restart of the NAS" && n.usesShare(name) // They are moved together (ADR 9).
 			if !slices.Contains(downBefore, name) && !sharesStaleMount && !followsOwner && !justChanged {
 				n.fail("the advice takes pod %s down: %s", name, advice)
@@ -209,6 +216,8 @@ var userRepairs = []struct {
 	}},
 }
 
+var lastResort = regexp.MustCompile(`; if (it does|they do) not recover, [^;]*`)
+
 // repair mends what the remedy names, on the nodes that it names or else on that of the outage.
 func (n *night) repair(o status.Outage) {
 	nodes, understood := nodeInText.FindAllString(o.Remedy, -1), false
@@ -223,8 +232,11 @@ func (n *night) repair(o status.Outage) {
 	if strings.Contains(always, "confirm-off") && n.carriesControlPlane(n.machine(o.Node)) {
 		n.fail("the remedy offers to end the quorum of etcd: %s", describeOutages(o))
 	}
+
+	// Each repair of the model works, so the user never gets to what a remedy offers in case it does not.
+	firstChoice := lastResort.ReplaceAllString(o.Remedy, "")
 	for _, r := range userRepairs {
-		if r.names.MatchString(o.Remedy) {
+		if r.names.MatchString(firstChoice) {
 			understood = true
 			for _, name := range nodes {
 				r.repair(n, n.machine(name))
@@ -238,6 +250,7 @@ func (n *night) repair(o status.Outage) {
 
 func (n *night) repairStorage(*machine) {
 	n.attacher.fails = false
+	n.storageOutage = nil
 	for _, m := range n.machines {
 		m.storageLost = false
 		clear(m.broken)

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 )
 
@@ -21,23 +19,20 @@ type uptime struct {
 	// writes is true while a pod runs with a mount that works. For runs, its node must also reach the API server.
 	writes, runs map[string][]bool
 	exemptions   map[string][]exemption
-	uids         map[string][]types.UID
-	// mounting is true while a kubelet tries to mount the volume.
-	mounting map[string][]bool
 	// destroyed has the workloads whose Job has failed, or whose ephemeral volume was deleted. The value is true if
 	// their node had failed before.
 	destroyed map[string]bool
 	// keptItsPod is true if optedOutPod was never deleted.
 	keptItsPod bool
-	// pagedAt has the seconds of the scrapes at which the pager fired, and breakerOpenAt those with an open breaker.
-	pagedAt, breakerOpenAt, awaitsHoldAt []int
-	trace                                string
+	// pager has judged the alerts. It is nil for a run with Kubernetes alone.
+	pager *pagerJudge
+	trace string
 }
 
 func newUptime() uptime {
 	return uptime{
 		writes: map[string][]bool{}, runs: map[string][]bool{}, exemptions: map[string][]exemption{},
-		uids: map[string][]types.UID{}, mounting: map[string][]bool{}, destroyed: map[string]bool{},
+		destroyed: map[string]bool{},
 	}
 }
 
@@ -47,8 +42,6 @@ func (u *uptime) observe(c *causes) {
 	for _, template := range c.allWorkloads() {
 		name := template.Name
 		u.runs[name] = append(u.runs[name], c.runsWell(name) || !c.shouldRun(name))
-		u.mounting[name] = append(u.mounting[name], c.isMounting(name))
-		u.uids[name] = append(u.uids[name], cmp.Or(c.podOf(name), &v1.Pod{}).UID)
 
 		// A Job has no successor, so it is judged by whether it fails.
 		if runsToCompletion(template) {
@@ -131,6 +124,7 @@ func addComparison(totals map[string]int, with, alone uptime) {
 	totals["secondsDownAlone"] += alone.secondsDown()
 	totals["secondsDownOrCutOff"] += countFalse(with.runs)
 	totals["secondsDownOrCutOffAlone"] += countFalse(alone.runs)
+	with.pager.addOutagesTo(totals, "pairedHistories/")
 
 	needed := sets.New[exemption]()
 	if _, excused := with.judgeDestroyed(alone); len(excused) > 0 {

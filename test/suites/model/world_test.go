@@ -194,6 +194,10 @@ type world struct {
 
 	// calls has the calls of agents, such as "off n0", and events those of all controllers.
 	calls, events []string
+	// unconfirmedOffs has the nodes for which "off" was called and has not succeeded, until their kubelet responds.
+	unconfirmedOffs map[string]offState
+	// deniedEvictions has the pods whose eviction a disruption budget has denied.
+	deniedEvictions sets.Set[types.UID]
 	// logins counts the runs of agents that a platform has let in.
 	logins       int
 	failedLogins []time.Time
@@ -233,6 +237,7 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 			attaching: sets.New[types.UID](), evicting: sets.New[types.UID](), forced: sets.New[types.UID](), servedAt: map[member]time.Time{},
 			unwantedSince: map[types.UID]time.Time{}, unwanted: map[string]bool{}, ownFaults: map[string]ownFault{},
 			slowMounts: map[string]slowMount{}, workloadNamespace: namespace,
+			unconfirmedOffs: map[string]offState{}, deniedEvictions: sets.New[types.UID](),
 			fragileWorkloads: fragileWorkloads{hadQuorumAt: map[string]time.Time{}},
 		}
 		w.storage, w.api.Special = newStorage(w), w.serveSpecially

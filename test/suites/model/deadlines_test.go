@@ -1,0 +1,276 @@
+package model
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+)
+
+// This file has the judge of the pager, for TestOnCall and TestNeverWorseThanKubernetesAlone. It goes by what the pods
+// and the machines do, and by the alerts that a user gets. It reads no status, and no gauge of ha-sidecar.
+
+// The pager's two rules, stated again so that a change of one fails a test.
+const (
+	// obstaclePagesAfter is for a pod that ha-sidecar is not going to move as things stand.
+	obstaclePagesAfter = 90 * time.Second
+	// outagePagesAfter is for any pod that is down.
+	outagePagesAfter = 5 * time.Minute
+	// maintenancePagesAfter replaces both if the pod's node was announced to go down.
+	maintenancePagesAfter = 10 * time.Minute
+)
+
+const (
+	// pageEndsWithin allows for the next report of a kubelet, with which a recovery shows.
+	pageEndsWithin = renewInterval
+	// closeScrapeEvery is the interval at the start of an outage, where a short false page would hide.
+	closeScrapeEvery = 3 * time.Second
+)
+
+// podOutage is a time in which a workload does not work. It ends once its recovery has had the time to show.
+type podOutage struct {
+	namespace string
+	// began is when the pod went down. heartbeat is the same, or the last heartbeat of the pod's node if that has died.
+	began, heartbeat time.Time
+	// lastDown is the latest second in which the pod was down.
+	lastDown time.Time
+	// downSince is when the pod last worked or seemed to. A page is due only for a failure without a break.
+	downSince time.Time
+	// metMaintenance is true if announced maintenance has kept the pod down, and onlyMaintenance if nothing else has.
+	metMaintenance, onlyMaintenance bool
+	// obstacles has since when each of the pod's present obstacles has lasted.
+	obstacles map[obstacle]time.Time
+	// paged is true once an alert for its namespace has fired at a time when this outage allowed one.
+	paged bool
+	// dueBy has the rules that have required a page.
+	dueBy map[string]bool
+}
+
+// pagerJudge follows a world from second to second. Only the scenario's goroutine uses it.
+type pagerJudge struct {
+	w           *world
+	maintenance announcements
+	// outages has the current outage of each workload, and ended the earlier ones.
+	outages map[string]*podOutage
+	ended   []*podOutage
+	// start is when the judge began to watch. Its messages count the seconds from there.
+	start, scrapedAt time.Time
+	// hasPaged is true once any critical alert has fired.
+	hasPaged bool
+	// fault describes the first mistake of the pager, or is "".
+	fault string
+}
+
+func newPagerJudge(w *world) *pagerJudge {
+	return &pagerJudge{w: w, maintenance: announcements{}, outages: map[string]*podOutage{}, start: time.Now()}
+}
+
+// observe must run once a second, without the world's lock. It reports whether it has scraped the metrics.
+func (j *pagerJudge) observe() (scraped bool) {
+	j.w.do(j.notePods)
+	if !j.isScrapeDue() {
+		return false
+	}
+
+	j.scrapedAt = time.Now()
+	j.w.pages()
+	j.judge(j.w.pager.podsByNamespace)
+	return true
+}
+
+func (j *pagerJudge) isScrapeDue() bool {
+	interval := scrapeEvery
+	for _, o := range j.outages {
+		if time.Since(o.began) < obstaclePagesAfter {
+			interval = closeScrapeEvery
+		}
+	}
+	return time.Since(j.scrapedAt) >= interval
+}
+
+// notePods begins, extends and ends the outages. The only exemption is a workload that is itself at fault: it should
+// not run if it lacks its Secret, and it runs well if only its program fails.
+func (j *pagerJudge) notePods() {
+	j.maintenance.update(j.w)
+
+	for _, template := range j.w.allWorkloads() {
+		name := template.Name
+		if j.w.shouldRun(name) && !j.w.runsWell(name) {
+			j.noteDown(template)
+			continue
+		}
+
+		o := j.outages[name]
+		if o == nil {
+			continue
+		}
+
+		o.downSince = time.Time{}
+		if time.Since(o.lastDown) > pageEndsWithin+time.Second {
+			j.ended = append(j.ended, o)
+			delete(j.outages, name)
+		}
+	}
+}
+
+func (j *pagerJudge) noteDown(template *v1.Pod) {
+	now, name := time.Now(), template.Name
+	o := j.outages[name]
+	if o == nil {
+		o = &podOutage{namespace: template.Namespace, began: now, heartbeat: now, onlyMaintenance: true, dueBy: map[string]bool{}}
+		j.outages[name] = o
+	}
+
+	o.lastDown = now
+	if o.downSince.IsZero() || j.w.hidesFailure(name) {
+		o.downSince = now
+	}
+
+	dead := j.w.deadMachinesOf(name)
+	for _, m := range dead {
+		if now.Sub(o.began) <= renewInterval && m.renewed.Before(o.heartbeat) {
+			o.heartbeat = m.renewed
+		}
+	}
+
+	announced := slices.ContainsFunc(dead, j.maintenance.covers) && !j.w.canGetSecondWriter(template)
+	o.metMaintenance = o.metMaintenance || announced
+	o.onlyMaintenance = o.onlyMaintenance && announced
+
+	since := map[obstacle]time.Time{}
+	for _, found := range j.w.obstaclesOf(template) {
+		since[found] = now
+		if earlier, lasts := o.obstacles[found]; lasts {
+			since[found] = earlier
+		}
+	}
+	o.obstacles = since
+
+	// The page must come before Kubernetes' second pod, so no allowance applies.
+	hasTwoWriters := j.w.canGetSecondWriter(template) && len(j.w.writersOf(name)) > 1
+	if hasTwoWriters && !o.paged {
+		j.failf("two pods write the volume of %s, and nothing has paged", name)
+	}
+}
+
+// dueRule returns the rule by which an outage must page now, or "".
+func (o *podOutage) dueRule() string {
+	if o.downSince.IsZero() {
+		return ""
+	}
+
+	age := time.Since(o.downSince) - visibleWithin
+	switch {
+	case o.metMaintenance && age >= maintenancePagesAfter:
+		return "maintenance"
+	case o.metMaintenance, age < obstaclePagesAfter:
+		return ""
+	case age >= outagePagesAfter:
+		return "anyReason"
+	}
+
+	var shown []string
+	for found, since := range o.obstacles {
+		if time.Since(since) >= found.showsAfter+visibleWithin {
+			shown = append(shown, found.name)
+		}
+	}
+	if len(shown) == 0 {
+		return ""
+	}
+	return slices.Min(shown)
+}
+
+// mayPage reports whether an outage is old enough for a page.
+func (o *podOutage) mayPage() bool {
+	earliest := obstaclePagesAfter
+	if o.onlyMaintenance {
+		earliest = maintenancePagesAfter
+	}
+
+	// The world shows a fault one step after it has begun, and the API server rounds times down to a second.
+	return time.Since(o.heartbeat) >= earliest-2*time.Second
+}
+
+// judge compares the alerts of one scrape with the outages. An alert without a namespace stands for all pods.
+func (j *pagerJudge) judge(podsByNamespace map[string]int) {
+	_, pagesForAll := podsByNamespace[""]
+	j.hasPaged = j.hasPaged || len(podsByNamespace) > 0
+
+	due, allowed := map[string][]string{}, map[string]int{}
+	for _, name := range slices.Sorted(maps.Keys(j.outages)) {
+		o := j.outages[name]
+		if rule := o.dueRule(); rule != "" {
+			o.dueBy[rule] = true
+			due[o.namespace] = append(due[o.namespace], fmt.Sprintf("%s (%s)", name, rule))
+		}
+
+		if o.mayPage() {
+			allowed[o.namespace]++
+			o.paged = o.paged || pagesForAll || podsByNamespace[o.namespace] > 0
+		}
+	}
+
+	for _, ns := range slices.Sorted(maps.Keys(due)) {
+		if !pagesForAll && podsByNamespace[ns] < len(due[ns]) {
+			j.failf("a page is missing: %d pods of namespace %s page, and it is due for %v", podsByNamespace[ns], ns, due[ns])
+		}
+	}
+
+	for _, ns := range slices.Sorted(maps.Keys(podsByNamespace)) {
+		switch {
+		case len(allowed) == 0:
+			j.failf("a false page: an alert fires, and no pod has been down for long enough")
+		case ns != "" && podsByNamespace[ns] > allowed[ns]:
+			j.failf("a false page: %d pods of namespace %s page, and %d have been down for long enough", podsByNamespace[ns], ns, allowed[ns])
+		}
+	}
+}
+
+func (j *pagerJudge) failf(format string, args ...any) {
+	if j.fault != "" {
+		return
+	}
+
+	var outages []string
+	for _, name := range slices.Sorted(maps.Keys(j.outages)) {
+		o := j.outages[name]
+		outages = append(outages, fmt.Sprintf("%s from %d to %d", name, seconds(o.began.Sub(j.start)), seconds(o.lastDown.Sub(j.start))))
+	}
+
+	j.fault = fmt.Sprintf("at second %d, %s; the pods are down: %v", seconds(time.Since(j.start)), fmt.Sprintf(format, args...), outages)
+	j.w.logf("THE PAGER IS WRONG %s", j.fault)
+}
+
+// isDown reports whether a workload was down in the last second.
+func (j *pagerJudge) isDown(workload string) bool {
+	o := j.outages[workload]
+	return o != nil && !o.downSince.IsZero()
+}
+
+// down returns all such workloads.
+func (j *pagerJudge) down() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(j.outages)), func(name string) bool { return !j.isDown(name) })
+}
+
+// addOutagesTo counts the outages so far. It is meant for the end of a time in which no user has answered a page, so an
+// outage that still lasts needs a person.
+func (j *pagerJudge) addOutagesTo(totals map[string]int, prefix string) {
+	for _, o := range slices.Concat(j.ended, slices.Collect(maps.Values(j.outages))) {
+		lasts := !o.downSince.IsZero()
+		switch {
+		case o.paged && lasts:
+			totals[prefix+"pagesForOutagesThatNeededAPerson"]++
+		case o.paged:
+			totals[prefix+"pagesForOutagesThatEndedByThemselves"]++
+		case !lasts:
+			totals[prefix+"outagesThatEndedWithoutAPage"]++
+		}
+
+		for rule := range o.dueBy {
+			totals[prefix+"pagesDue/"+rule]++
+		}
+	}
+}

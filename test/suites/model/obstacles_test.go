@@ -1,0 +1,206 @@
+package model
+
+import (
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// This file has the facts of a world that choose the time of a page: the obstacles to a move, and announced maintenance.
+
+const (
+	// failsAfter is how long a step must have returned errors to count as failing, and hangsAfter how long it must
+	// have gone without an answer.
+	failsAfter = 30 * time.Second
+	hangsAfter = time.Minute
+	// stallFailsAfter is how long I/O must hang before its node counts as failing.
+	stallFailsAfter = 2 * time.Minute
+)
+
+// obstacle is a fact because of which ha-sidecar cannot be going to move a pod.
+type obstacle struct {
+	name string
+	// showsAfter is how long the fact must have lasted before a controller can know it.
+	showsAfter time.Duration
+}
+
+// obstaclesOf returns the obstacles of a workload that is down.
+func (w *world) obstaclesOf(template *v1.Pod) []obstacle {
+	found := slices.Concat(w.obstaclesOfDetach(template.Name), w.obstaclesOfStorage())
+	for _, m := range w.deadMachinesOf(template.Name) {
+		found = append(found, w.obstaclesOfDeadNode(template, m)...)
+	}
+
+	pod := w.podOf(template.Name)
+	if pod == nil || pod.Spec.NodeName == "" || pod.DeletionTimestamp != nil {
+		return found
+	}
+
+	m := w.machine(pod.Spec.NodeName)
+	if !m.responds() || !m.broken.Has(template.Name) {
+		return found
+	}
+
+	if w.deniedEvictions.Has(pod.UID) && !slices.Contains(w.flags, "--override-pdb") {
+		found = append(found, obstacle{"disruptionBudget", failsAfter})
+	}
+	if w.hasPause(m) {
+		found = append(found, obstacle{"pause", 0})
+	}
+	return found
+}
+
+func (w *world) obstaclesOfDetach(workload string) []obstacle {
+	switch attachment := w.attachments[workload]; {
+	case !w.detachFence, attachment == nil, attachment.DeletionTimestamp == nil:
+	case w.attacher.down:
+		return []obstacle{{"hungAttacher", hangsAfter}}
+	case w.attacher.fails && attachment.Status.DetachError != nil:
+		return []obstacle{{"failingDetach", failsAfter}}
+	}
+	return nil
+}
+
+// obstaclesOfStorage finds an outage of the whole storage, once it has broken the mounts of several nodes.
+func (w *world) obstaclesOfStorage() []obstacle {
+	struck := slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool { return !m.responds() || len(m.awaitsStorage) == 0 })
+	switch {
+	case len(struck) < 2:
+		return nil
+	case struck[0].ioHangs:
+		return []obstacle{{"stalledStorage", stallFailsAfter}}
+	}
+	return []obstacle{{"deadStorage", 0}}
+}
+
+func (w *world) obstaclesOfDeadNode(template *v1.Pod, m *machine) (found []obstacle) {
+	if w.fitsOnly(template, m) {
+		found = append(found, obstacle{"noOtherNode", monitorGrace})
+	}
+
+	// The remaining obstacles keep a fence from beginning or from succeeding.
+	attachment := w.attachments[template.Name]
+	isBeingDetached := attachment != nil && attachment.DeletionTimestamp != nil
+	if node := w.nodes[m.name]; node == nil || hasOutOfService(node) || isBeingDetached {
+		return found
+	}
+
+	switch off := w.unconfirmedOffs[m.name]; {
+	case w.hasStorageFence(template.Name):
+	case w.noPower:
+		found = append(found, obstacle{"noFence", monitorGrace})
+	case off == offHasFailed:
+		found = append(found, obstacle{"failingDevice", failsAfter})
+	case off == offIsUnderWay:
+		found = append(found, obstacle{"hungDevice", hangsAfter})
+	}
+
+	if w.hasPause(m) {
+		found = append(found, obstacle{"pause", monitorGrace})
+	}
+	if w.usesUpTheLimit(m) && w.countHungNodes() > w.limit() {
+		found = append(found, obstacle{"tooManyNodes", monitorGrace})
+	}
+	return found
+}
+
+func (w *world) hasStorageFence(workload string) bool {
+	bySidecar := w.storageFence == failover.FenceUnpublish || w.storageFence == failover.FenceNetwork
+	hasFence := bySidecar || w.detachFence
+	return hasFence && needsAttachment(workload)
+}
+
+// fitsOnly reports whether a workload is confined to the zone of one machine, to which no autoscaler adds another.
+func (w *world) fitsOnly(template *v1.Pod, m *machine) bool {
+	zone := template.Spec.NodeSelector[v1.LabelTopologyZone]
+	return zone == "zone-of-"+m.name && m.labels[autoscaledLabel] == ""
+}
+
+// usesUpTheLimit reports whether a node counts as failing under any settings: its machine is on, answers on the network
+// and has pods, and its kubelet hangs.
+func (w *world) usesUpTheLimit(m *machine) bool {
+	hangs := m.cut && m.portWhileCut == portHangs && !m.flaps
+	return hangs && !m.isSilent() && len(m.runs) > 0 && len(m.fenced) == 0
+}
+
+func (w *world) countHungNodes() (n int) {
+	for _, m := range w.machines {
+		if w.usesUpTheLimit(m) {
+			n++
+		}
+	}
+	return n
+}
+
+func (w *world) hasPause(m *machine) bool {
+	node := w.nodes[m.name]
+	return node != nil && node.Annotations[volume.AnnotationPaused] != ""
+}
+
+// deadMachinesOf returns the machines that have a pod or the attachment of a workload, and are down or shutting down.
+func (w *world) deadMachinesOf(workload string) (dead []*machine) {
+	attachment := w.attachments[workload]
+	for _, m := range w.machines {
+		if m.responds() && m.shutdown == nil {
+			continue
+		}
+
+		hasPod := slices.ContainsFunc(w.podsOn(m.name), func(pod *v1.Pod) bool { return workloadOf(pod) == workload })
+		hasAttachment := attachment != nil && attachment.Spec.NodeName == m.name
+		if hasPod || hasAttachment {
+			dead = append(dead, m)
+		}
+	}
+	return dead
+}
+
+// hidesFailure reports whether a workload's mount is broken on a node where nothing can report that: the kubelet only
+// renews its Lease, and no node monitor runs.
+func (w *world) hidesFailure(workload string) bool {
+	return !w.nodeMonitor && slices.ContainsFunc(w.writersOf(workload), func(m *machine) bool {
+		return m.responds() && m.mute && m.broken.Has(workload)
+	})
+}
+
+// offState is how far the attempts to switch a machine off have come.
+type offState int
+
+const (
+	offIsUnderWay offState = iota + 1
+	offHasFailed
+)
+
+// announcement is how a machine was announced to go down.
+type announcement struct {
+	// marked is true if its Node was cordoned or paused while the kubelet still responded, and has been ever since.
+	marked bool
+	// shutdown is true if the kubelet has reported a graceful shutdown.
+	shutdown bool
+}
+
+type announcements map[*machine]announcement
+
+// update must run each second. A cordon or a pause that comes after the failure announces nothing.
+func (all announcements) update(w *world) {
+	for _, m := range w.machines {
+		node := w.nodes[m.name]
+		if node == nil {
+			continue
+		}
+
+		a := all[m]
+		marked := node.Spec.Unschedulable || w.hasPause(m)
+		if m.responds() {
+			a = announcement{marked: marked, shutdown: m.shutdown != nil}
+		}
+		a.marked = a.marked && marked
+		all[m] = a
+	}
+}
+
+// covers reports whether a machine that is down was announced to go down.
+func (all announcements) covers(m *machine) bool { return all[m].marked || all[m].shutdown }
