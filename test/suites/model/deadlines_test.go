@@ -108,6 +108,12 @@ func (j *pagerJudge) notePods() {
 		}
 
 		o.downSince = time.Time{}
+
+		// The failure of a Job is no recovery. No page is due for it, but one may last while its pod is left on a dead node.
+		if slices.Contains(j.w.failedJobs, name) && len(j.w.deadMachinesOf(name)) > 0 {
+			o.lastDown = time.Now()
+		}
+
 		if time.Since(o.lastDown) > pageEndsWithin+time.Second {
 			j.ended = append(j.ended, o)
 			delete(j.outages, name)
