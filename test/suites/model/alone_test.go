@@ -190,8 +190,11 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 				p.strike(c, now)
 				u.observe(c)
 			})
-			if !alone {
+			if !alone && u.pager.fault == "" {
 				u.pager.observe()
+				if u.pager.fault != "" {
+					w.logf("status shows %s", describeOutages(w.listedOutages()...))
+				}
 			}
 			w.run(time.Second)
 		}

@@ -1,15 +1,10 @@
 package model
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
-
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
-	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 // This file has histories with one event, which no user attends to until the pager fires.
@@ -273,11 +268,11 @@ func (n *night) observe() {
 	before := n.pager.current
 	scraped := n.judge.observe()
 	if n.judge.fault != "" {
-		n.fail("%s; status shows %s", n.judge.fault, describeOutages(n.outages()...))
+		n.fail("%s; status shows %s", n.judge.fault, describeOutages(n.listedOutages()...))
 	}
 
 	if scraped && !slices.Equal(before, n.pager.current) {
-		n.logf("status shows %s", describeOutages(n.outages()...))
+		n.logf("status shows %s", describeOutages(n.listedOutages()...))
 	}
 }
 
@@ -293,33 +288,11 @@ func (n *night) watch(within time.Duration, done func() bool) bool {
 
 func (n *night) allAreUp() bool { return len(n.judge.down()) == 0 }
 
-// outages returns the pods that status lists as down, in its order.
-func (n *night) outages() []status.Outage {
-	var running []*replica
-	n.do(func() {
-		running = slices.DeleteFunc([]*replica{n.leader, n.besideDriver}, func(r *replica) bool { return r == nil || r.dead || n.apiDown })
-	})
-	reports := make([]status.Report, len(running))
-	for i, r := range running {
-		check(json.Unmarshal(must(r.get(status.Path)), &reports[i]))
-	}
-	s, _ := statuscmd.Summarize(reports)
-	return s.Down
-}
-
-func describeOutages(outages ...status.Outage) string {
-	var b strings.Builder
-	for _, o := range outages {
-		fmt.Fprintf(&b, "{%s on %s, %s, pages %v: %q, error %q, remedy %q, command %q}", o.Name, o.Node, o.Reason, o.Pages, o.Message, o.LastError, o.Remedy, o.Command)
-	}
-	return b.String()
-}
-
 // leaveUnattended watches the pods for long enough to know which of them need a person.
 func (n *night) leaveUnattended() {
 	n.run(n.lastsAtLeast)
 	n.watch(neverEndsAfter-n.lastsAtLeast, func() bool {
-		return n.allAreUp() && len(n.pager.current) == 0 && len(n.outages()) == 0
+		return n.allAreUp() && len(n.pager.current) == 0 && len(n.listedOutages()) == 0
 	})
 
 	n.judge.addOutagesTo(n.totals, "")

@@ -1,8 +1,14 @@
 package model
 
 import (
+	"encoding/json"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 // This file has the pager, and what scenarios expect of it. Its judge for random histories is in deadlines_test.go.
@@ -104,4 +110,27 @@ func (w *world) awaitPage(within time.Duration) {
 			w.t.Fatalf("no page within %v for %+v", within, w.status().Instance.Outages)
 		}
 	}
+}
+
+// listedOutages returns the pods that status lists as down, in its order.
+func (w *world) listedOutages() []status.Outage {
+	var running []*replica
+	w.do(func() {
+		running = slices.DeleteFunc([]*replica{w.leader, w.besideDriver}, func(r *replica) bool { return r == nil || r.dead || w.apiDown })
+	})
+	reports := make([]status.Report, len(running))
+	for i, r := range running {
+		check(json.Unmarshal(must(r.get(status.Path)), &reports[i]))
+	}
+	s, _ := statuscmd.Summarize(reports)
+	return s.Down
+}
+
+func describeOutages(outages ...status.Outage) string {
+	var b strings.Builder
+	for _, o := range outages {
+		fmt.Fprintf(&b, "{%s on %s since %s, %s, pages %v: %q, error %q, remedy %q, command %q}",
+			o.Name, o.Node, o.Since.Format("04:05"), o.Reason, o.Pages, o.Message, o.LastError, o.Remedy, o.Command)
+	}
+	return b.String()
 }

@@ -29,9 +29,9 @@ const (
 func (n *night) followStatus() {
 	for range 2 * len(n.allWorkloads()) {
 		if !n.watch(longOutagePagesWithin, func() bool { return n.allAreUp() || len(n.pager.current) > 0 }) {
-			n.fail("the pager is silent while %v stay down: %s", n.judge.down(), describeOutages(n.outages()...))
+			n.fail("the pager is silent while %v stay down: %s", n.judge.down(), describeOutages(n.listedOutages()...))
 		}
-		outages := n.outages()
+		outages := n.listedOutages()
 		if i := slices.IndexFunc(outages, func(o status.Outage) bool { return o.Pages }); i >= 0 {
 			n.attendTo(referredTo(outages[i], outages))
 		}
@@ -41,7 +41,7 @@ func (n *night) followStatus() {
 			return
 		}
 	}
-	n.fail("the page %v does not end, with %v down: %s", n.pager.current, n.judge.down(), describeOutages(n.outages()...))
+	n.fail("the page %v does not end, with %v down: %s", n.pager.current, n.judge.down(), describeOutages(n.listedOutages()...))
 }
 
 // referredTo returns the outage of the pod that a remedy says to bring back first, or else o itself.
@@ -66,6 +66,13 @@ func (n *night) attendTo(o status.Outage) {
 	if n.watch(readingTakes, func() bool { return !n.judge.isDown(workload) }) {
 		return
 	}
+
+	// A remedy may refer to a pod whose move is on time. Status has no advice for that pod, so the user waits.
+	if !o.Blocked {
+		n.watch(rescuedWithin, func() bool { return !n.judge.isDown(workload) })
+		return
+	}
+
 	n.logf("the user follows %s", advice)
 	var hidden bool
 	within := commandHelpsWithin
@@ -91,7 +98,7 @@ func (n *night) attendTo(o status.Outage) {
 	case hidden:
 		n.totals["adviceThatMetAHiddenFault"]++
 	default:
-		n.fail("the advice does not end the outage within %v: %s; now status shows %s", within, advice, describeOutages(n.outages()...))
+		n.fail("the advice does not end the outage within %v: %s; now status shows %s", within, advice, describeOutages(n.listedOutages()...))
 	}
 }
 
