@@ -88,6 +88,19 @@ func TestJudgeComparesTheAlertsWithThePods(t *testing.T) {
 	}
 }
 
+func TestJudgeRejectsAPageThatEndsBeforeItsOutage(t *testing.T) {
+	play(t, setup{idle: true, noPower: true}, func(w *world) {
+		j := newPagerJudge(w)
+		w.cut("n1")
+		j.judgeAlerts(nil, 100*time.Second)
+		j.judgeAlerts(map[string]int{namespace: 1}, time.Minute)
+
+		if got := j.judgeAlerts(nil, time.Minute); got != 2*time.Second {
+			t.Errorf("the judge objects after %v, and not at the second scrape: %s", got, j.fault)
+		}
+	})
+}
+
 func TestJudgeRejectsAPageThatOutlastsItsOutage(t *testing.T) {
 	play(t, setup{idle: true}, func(w *world) {
 		j := newPagerJudge(w)

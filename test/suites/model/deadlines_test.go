@@ -44,6 +44,8 @@ type podOutage struct {
 	obstacles map[obstacle]time.Time
 	// paged is true once an alert for its namespace has fired at a time when this outage allowed one.
 	paged bool
+	// counted is true if a page was due at the last scrape, and the alerts counted all such pods of its namespace.
+	counted bool
 	// dueBy has the rules that have required a page.
 	dueBy map[string]bool
 }
@@ -202,26 +204,20 @@ func (o *podOutage) mayPage() bool {
 
 // judge compares the alerts of one scrape with the outages. An alert without a namespace stands for all pods.
 func (j *pagerJudge) judge(podsByNamespace map[string]int) {
-	_, pagesForAll := podsByNamespace[""]
-	j.hasPaged = j.hasPaged || len(podsByNamespace) > 0
-
-	due, allowed := map[string][]string{}, map[string]int{}
-	for _, name := range slices.Sorted(maps.Keys(j.outages)) {
-		o := j.outages[name]
-		if rule := o.dueRule(); rule != "" {
-			o.dueBy[rule] = true
-			due[o.namespace] = append(due[o.namespace], fmt.Sprintf("%s (%s)", name, rule))
-		}
-
-		if o.mayPage() {
-			allowed[o.namespace]++
-			o.paged = o.paged || pagesForAll || podsByNamespace[o.namespace] > 0
-		}
+	if len(podsByNamespace) > 0 {
+		j.hasPaged = true
 	}
 
-	for _, ns := range slices.Sorted(maps.Keys(due)) {
-		if !pagesForAll && podsByNamespace[ns] < len(due[ns]) {
-			j.failf("a page is missing: %d pods of namespace %s page, and it is due for %v", podsByNamespace[ns], ns, due[ns])
+	j.rejectFalsePages(podsByNamespace)
+	j.requireDuePages(podsByNamespace)
+}
+
+func (j *pagerJudge) rejectFalsePages(podsByNamespace map[string]int) {
+	allowed := map[string]int{}
+	for _, o := range j.outages {
+		if o.mayPage() {
+			allowed[o.namespace]++
+			o.paged = o.paged || podsByNamespace[""] > 0 || podsByNamespace[o.namespace] > 0
 		}
 	}
 
@@ -232,6 +228,37 @@ func (j *pagerJudge) judge(podsByNamespace map[string]int) {
 		case ns != "" && podsByNamespace[ns] > allowed[ns]:
 			j.failf("a false page: %d pods of namespace %s page, and %d have been down for long enough", podsByNamespace[ns], ns, allowed[ns])
 		}
+	}
+}
+
+// requireDuePages wants each pod to page from its due time on. Its page may end one scrape before it works again: a
+// kubelet that returns reports its node first, and only then stops and starts pods.
+func (j *pagerJudge) requireDuePages(podsByNamespace map[string]int) {
+	due := map[string]int{}
+	for _, o := range j.outages {
+		if o.dueRule() != "" {
+			due[o.namespace]++
+		}
+	}
+
+	var missing []string
+	for _, name := range slices.Sorted(maps.Keys(j.outages)) {
+		o := j.outages[name]
+		rule := o.dueRule()
+		if rule == "" {
+			continue
+		}
+
+		wasCounted := o.counted
+		o.counted = podsByNamespace[""] > 0 || podsByNamespace[o.namespace] >= due[o.namespace]
+		o.dueBy[rule] = true
+		if !o.counted && !wasCounted {
+			missing = append(missing, fmt.Sprintf("%s (%s)", name, rule))
+		}
+	}
+
+	if len(missing) > 0 {
+		j.failf("a page is missing: it is due for %v, and the alerts count %v pods of %v", missing, podsByNamespace, due)
 	}
 }
 
