@@ -74,7 +74,7 @@ func TestOnCall(t *testing.T) {
 	logTotals(t, playNights(t, asDrawn, seeds))
 }
 
-// None of the first seeds pages. These have two hung members of etcd, a failing detach and a disruption budget.
+// These seeds page, and have two hung members of etcd, a failing detach and a disruption budget.
 func TestAdviceEndsOutagesThatPage(t *testing.T) {
 	if totals := playNights(t, withoutMonitor, nightSeeds(23, 49, 111)); totals["endedByTheCommand"] == 0 || totals["endedByTheRepair"] == 0 {
 		t.Errorf("these seeds no longer try both a command and a repair: %v", totals)
@@ -83,7 +83,7 @@ func TestAdviceEndsOutagesThatPage(t *testing.T) {
 
 // These have a drained node beside a hiccup, a pod that waits for the trial of others, the limit on holds, a pod that
 // fits only its held node, a new mount beside a stale one, a reboot that is not confirmed, and a lower ordinal.
-func TestOutageBehindAnotherWaitIsJudgedByItsEnd(t *testing.T) {
+func TestOutageBehindAnotherWaitPagesInTime(t *testing.T) {
 	playNights(t, withoutMonitor, nightSeeds(98, 164, 185, 285, 20135, 20319, 20895))
 }
 
