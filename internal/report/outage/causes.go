@@ -2,15 +2,19 @@ package outage
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/detachfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -42,6 +46,56 @@ func (t *Tracker) addCause(o *outage, e explanation, failingStorage map[string]m
 	return e
 }
 
+// describeFailingStorage adds to each mass failure whether its driver's attacher is late too. That goes for all pods of
+// the driver, so that they stay one entry on the screen.
+func (t *Tracker) describeFailingStorage(byDriver map[string]move.Finding, found map[string]outage) map[string]move.Finding {
+	if len(byDriver) == 0 {
+		return nil
+	}
+
+	described := maps.Clone(byDriver)
+	for _, o := range found {
+		if t.withLateDetach(&o, explanation{}).cause.Reason == "" {
+			continue
+		}
+
+		for _, pv := range t.ourVolumesOf(o.pod) {
+			driver := kube.CSISource(pv).Driver
+			if f, fails := byDriver[driver]; fails {
+				f.Note = "Also, the driver's attacher is late with a detach"
+				f.Remedy += "; if they work, read the log of the driver's attacher, and restart it if it hangs"
+				described[driver] = f
+			}
+		}
+	}
+	return described
+}
+
+// findWorkingPodsInFence names the pods that work again on a node that is back, while their fence is still pending.
+func (t *Tracker) findWorkingPodsInFence() []string {
+	names := sets.New[string]()
+	for _, m := range t.cfg.Operations() {
+		if state, _ := t.stateOf(m.Node); m.Step != status.Fencing || state.Phase() != nodestate.Up {
+			continue
+		}
+
+		for _, pod := range t.podsOn(m.Node) {
+			if move.IsReady(pod) && t.uses(pod, m.Volumes...) {
+				names.Insert(move.PodName(pod))
+			}
+		}
+	}
+	return sets.List(names)
+}
+
+// warnOfRestarts adds to the remedy for a late detach which working pods it stops. A fence cannot be taken back.
+func (e explanation) warnOfRestarts(pods []string) explanation {
+	if e.cause.Reason == move.DetachPending && len(pods) > 0 {
+		e.cause.Remedy = move.DetachPending.Row().Remedy + "; it then also completes the fence of " + text.Names(pods) + ", which work now and will restart"
+	}
+	return e
+}
+
 // warnOfSecondWriter adds to a refusal, or to a wait for a node's return, that Kubernetes will not leave the pod alone.
 func (t *Tracker) warnOfSecondWriter(why move.Finding, pod *v1.Pod) move.Finding {
 	mayLast := why.Effect() != move.Delays || why.Reason.Row().AwaitsReturn
@@ -67,7 +121,9 @@ func (t *Tracker) withLateDetach(o *outage, e explanation) explanation {
 
 		e.cause = move.Finding{Reason: move.Reason(w.Reason), Detail: w.Message}
 		e.causeError = w.LastError
-		e.detachHangs = waited > e.cause.Reason.Deadline().After
+		if waited > e.cause.Reason.Deadline().After {
+			e.hasFailed = true
+		}
 		if w.LastError == "" && slices.ContainsFunc(t.allPodsOn(o.node), isAttacherThatStays) && o.kind == status.DeadNode {
 			e.cause = move.Finding{Reason: move.AttacherOnOneNode, Detail: w.Message + ", and seems to run on the failed node"}
 		}

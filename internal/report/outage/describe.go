@@ -56,7 +56,7 @@ func (o *outage) stays(e explanation, now time.Time) bool {
 	}
 
 	// A step that hangs gives no error, so it counts as failing at its deadline.
-	hangs := IsOverdue(o.wait, now) || e.detachHangs
+	hangs := IsOverdue(o.wait, now) || e.hasFailed
 	keepsFailing := !o.failingSince.IsZero() && now.Sub(o.failingSince) >= failsAfter
 	return hangs || keepsFailing
 }

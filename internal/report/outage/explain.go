@@ -32,13 +32,13 @@ type explanation struct {
 	since time.Time
 	// failing is true if the step has failed, although it has no lastError.
 	failing bool
+	// hasFailed is true if the objects show that it has done so for long enough to be late.
+	hasFailed bool
 	// nextObstacle would keep the pod down even if a user removed the first one. It is zero if none is known.
 	nextObstacle move.Finding
 	// cause is what lies behind why, if that is known. It is shown in its place, and does not change the deadline.
 	cause      move.Finding
 	causeError string
-	// detachHangs is true if the attacher has let the deadline of a detach pass.
-	detachHangs bool
 	// final is true if a move has nothing to add.
 	final bool
 }
@@ -86,6 +86,7 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 	troubles := t.cfg.Failover.Troubles()
 	moves := groupBy(slices.Concat(t.cfg.Operations(), troubles.Pending()), func(m move.Progress) string { return m.Node })
 	fences := groupBy(t.cfg.FenceWaits(), func(w status.Wait) string { return w.Node })
+	failingStorage, fencedAlive := t.describeFailingStorage(troubles.FailingStorage, found), t.findWorkingPodsInFence()
 	subjectOf, now := t.Subjects(), t.cfg.Clock.Now()
 
 	for name, o := range found {
@@ -95,8 +96,9 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 
 		e := t.explain(&o, activity{
 			moves:  slices.Concat(moves[o.node], moves[""]), // A volume that fails everywhere has a move without a node.
-			fences: fences[o.node], switchesOff: troubles.ByNode[o.node].Machine != 0, failingStorage: troubles.FailingStorage,
+			fences: fences[o.node], switchesOff: troubles.ByNode[o.node].Machine != 0, failingStorage: failingStorage,
 		})
+		e = e.warnOfRestarts(fencedAlive)
 		o.observe(e, subjectOf(o.node), now)
 		found[name] = o
 		outages = append(outages, t.describe(&o, e, subjectOf(o.node), now))
@@ -121,7 +123,7 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 	switch reason := e.why.Reason; {
 	case reason == move.MountFails: // The kubelet has had errors for a minute already.
 		e.since = move.Earlier(o.since, waitingSince(o.pod))
-		e.failing = true
+		e.hasFailed = true
 	case reason == move.HeldUntilClean: // It lasts until a user reboots the node.
 		e.failing = true
 	case o.relapsed && slices.Contains([]move.Reason{move.Unconfirmed, move.NodeFlaps, move.WorkloadBackoff}, reason):

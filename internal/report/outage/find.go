@@ -46,14 +46,13 @@ func (t *Tracker) find() map[string]outage {
 		if !known {
 			earlier = last[move.PodName(candidate.pod)] // The successor of a ReplicaSet's pod has another name.
 		}
-		wasNoOutage := earlier.workloadAtFault || earlier.isOrdinaryStart(t.cfg.Clock.Now())
-		if earlier.kind == status.Stuck && o.kind != status.Stuck && wasNoOutage {
-			earlier = outage{} // Its wait so far had nothing to do with this failure.
+		if o.kind != status.Stuck {
+			earlier = earlier.beforeFailure(t.cfg.Clock.Now())
 		}
 
+		o.announced = t.isAnnounced(o, earlier, evidence)
 		o.continueFrom(earlier, t.cfg.Clock.Now())
 		o.confirmed = cmp.Or(o.confirmed, confirmed[o.node])
-		o.announced = t.isAnnounced(o, earlier, evidence)
 		o.workloadAtFault = t.isWorkloadAtFault(o)
 		found[name] = o
 	}
@@ -89,7 +88,9 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 		for _, pod := range t.podsOn(name) {
 			switch {
 			case state.RuntimeHangs && !move.IsReady(pod):
-				hit = append(hit, f.noticedBy(pod, hangShowsWithin).hit(pod))
+				o := f.noticedBy(pod, hangShowsWithin).hit(pod)
+				o.relapsed = true // Such a node is Ready again whenever a call to its runtime has timed out.
+				hit = append(hit, o)
 			case silent, !move.IsReady(pod):
 				hit = append(hit, f.hit(pod))
 			}

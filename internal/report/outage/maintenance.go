@@ -27,7 +27,7 @@ func (t *Tracker) isAnnounced(o, earlier outage, evidence volume.NodeEvidence) b
 	case o.kind != status.DeadNode:
 		return false
 	case evidence.IsRebooting(o.node):
-		return isNew || isYoung
+		return isNew || t.cfg.Clock.Since(earlier.since) < foundWithin
 	}
 
 	// A cordon or a pause after the failure is a reaction to it, and must not delay the page.

@@ -43,6 +43,24 @@ func (t *Tracker) remembered(last map[string]outage, waiting []outage) (afterFai
 	return afterFailure, stuck
 }
 
+// beforeFailure returns what counts of a stuck pod's wait once a failure hits that pod. Any other outage counts whole.
+func (o outage) beforeFailure(now time.Time) outage {
+	switch {
+	case o.kind != status.Stuck:
+		return o
+	case o.workloadAtFault:
+		return outage{}
+	case o.isOrdinaryStart(now): // It was no outage yet, but the pod has not worked since then.
+		return outage{failure: failure{since: o.since}}
+	}
+
+	o.before = status.PodStarted // Nothing shows that its successor could not start.
+	return o
+}
+
+// podStates are in the order in which a pod reaches them.
+var podStates = []status.PodState{status.PodScheduled, status.PodStarted, status.PodReady}
+
 // continueFrom adds what only the last check knows. earlier is zero if the outage is new.
 func (o *outage) continueFrom(earlier outage, now time.Time) {
 	o.since = move.Earlier(o.since, earlier.since)
@@ -55,7 +73,7 @@ func (o *outage) continueFrom(earlier outage, now time.Time) {
 	}
 
 	// A successor that is hit before it is Ready does not lower the bar.
-	if o.before == "" || earlier.before == status.PodReady {
+	if slices.Index(podStates, earlier.before) > slices.Index(podStates, o.before) {
 		o.before = earlier.before
 	}
 
@@ -64,7 +82,7 @@ func (o *outage) continueFrom(earlier outage, now time.Time) {
 		o.wantedAt = now
 	}
 
-	o.relapsed = earlier.relapsed
+	o.relapsed = o.relapsed || earlier.relapsed
 	if !o.relapsed && o.isHitAgain(earlier) {
 		o.relapsed = true
 

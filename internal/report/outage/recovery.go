@@ -178,5 +178,12 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 		pods = append(pods, t.usersOf(pv)...)
 	}
 	// An older pod that shares the claim replaces nothing.
-	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return pod.CreationTimestamp.Before(&o.pod.CreationTimestamp) })
+	pods = slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return pod.CreationTimestamp.Before(&o.pod.CreationTimestamp) })
+
+	// Several workloads may share the claim. After a rollout, the successor has another owner too.
+	hasOtherOwner := func(pod *v1.Pod) bool { return ownerOf(pod).Name != ownerOf(o.pod).Name }
+	if own := slices.DeleteFunc(slices.Clone(pods), hasOtherOwner); len(own) > 0 {
+		return own
+	}
+	return pods
 }

@@ -52,7 +52,10 @@ func TestForceDeleteDoesNotEndThePageForASecondWriter(t *testing.T) {
 		w.await("two pods write", 8*time.Minute, func() bool { return len(w.writersOf("notes")) == 2 })
 		w.run(time.Minute)
 
-		w.do(func() { w.forceDelete("notes-first") })
+		w.do(func() {
+			w.lying = true // The user causes the two writers here.
+			w.forceDelete("notes-first")
+		})
 		w.wantPageFor(5*time.Minute, func() {})
 	})
 }
@@ -61,6 +64,7 @@ func TestSecondWriterBesideAStalledKubeletPages(t *testing.T) {
 	play(t, withFileUser(onlyDetach), func(w *world) {
 		w.do(func() { w.keepWorkloads("notes") })
 		w.each(func(m *machine) {
+			w.lying = true // The user's drain causes the two writers here.
 			stallKubelet(m)
 			w.editNode(m.name, cordon)
 			w.deleteGracefully(w.pods["notes-first"])

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -253,7 +254,13 @@ func (w *world) recordKubeletEvent(pod *v1.Pod, reason, message string) {
 	}
 
 	w.logf("pod %s on %s: %s: %s", pod.Name, pod.Spec.NodeName, reason, message)
+	eventType := v1.EventTypeNormal
+	if strings.HasPrefix(reason, "Failed") {
+		eventType = v1.EventTypeWarning
+	}
+
 	w.api.Add(&v1.Event{
+		Type:           eventType,
 		ObjectMeta:     metav1.ObjectMeta{Namespace: pod.Namespace, Name: name},
 		InvolvedObject: v1.ObjectReference{Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID},
 		Source:         v1.EventSource{Component: "kubelet", Host: pod.Spec.NodeName},

@@ -87,6 +87,17 @@ func TestOutageBehindAnotherWaitPagesInTime(t *testing.T) {
 	playNights(t, withoutMonitor, nightSeeds(98, 164, 185, 285, 20135, 20319, 20895))
 }
 
+// These have a hung attacher behind an open breaker, a successor that is hit again before its first report, and a fence
+// that lands after its node has come back.
+func TestAdviceHoldsWhereFaultsOverlap(t *testing.T) {
+	playNights(t, asDrawn, nightSeeds(44, 16, 747))
+}
+
+// These have a hung runtime, two Deployments on one claim, and a successor that cannot mount from a dead array.
+func TestQuietOutagesPageInTime(t *testing.T) {
+	playNights(t, asDrawn, []nightSeed{{number: 15, quiet: true}, {number: 39, quiet: true}, {number: 24, quiet: true}})
+}
+
 func asDrawn(*setup) {}
 
 // withoutMonitor is for seeds that were chosen for what happens when the kubelets report the health of volumes.

@@ -139,7 +139,10 @@ func (n *night) wantNoHarm(downBefore []string, readAt time.Time, advice string)
 			followsOwner := owner.Kind == "Pod" && slices.Contains(downBefore, owner.Name)
 			justChanged := name == n.quirkyWorkload && n.changedAt.After(readAt.Add(-visibleWithin))
 			sharesStaleMount := n.event == "a restart of the NAS" && n.usesShare(name) // They are moved together (ADR 9).
-			if !slices.Contains(downBefore, name) && !sharesStaleMount && !followsOwner && !justChanged {
+			// A fence that was requested earlier lands once the attacher works, whoever repairs it. The advice must say so.
+			_, fenced, _ := strings.Cut(advice, "completes the fence of ")
+			wasFencedBefore := strings.Contains(fenced, namespace+"/"+name)
+			if !slices.Contains(downBefore, name) && !sharesStaleMount && !followsOwner && !justChanged && !wasFencedBefore {
 				n.fail("the advice takes pod %s down: %s", name, advice)
 			}
 		}

@@ -168,7 +168,7 @@ type world struct {
 	evictor, collector limitedClient
 	// evicting has the pods whose taint eviction has begun, and forced those that ha-sidecar has deleted by force.
 	evicting, forced sets.Set[types.UID]
-	// lying is true if a device reports a machine as off that is not.
+	// lying is true if a device reports a machine as off that is not, or if a user causes two writers on purpose.
 	lying bool
 
 	// The objects of the API server after its first seen changes. They are read-only.
