@@ -21,7 +21,7 @@ COSIGN := 3.0.4
 MOTO := 5.1.22
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
-CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-placements bench-ordinary bench-monitor demo-real test-real test-chaos bench-power bench-three-machines bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
+CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage alerts failures bench-failover bench-nodes bench-placements bench-ordinary bench-monitor demo-real test-real test-chaos bench-power bench-three-machines bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
 ifneq ($(CHECKED_GOAL),)
 MISSING := $(shell GO=$(GO) MICROMAMBA='$(MICROMAMBA)' RACE='$(RACE)' ./hack/needs.sh $(CHECKED_GOAL) $(SCENARIO))
 ifneq ($(MISSING),)
@@ -124,10 +124,10 @@ $(BIN)/syft:
 endif
 
 # Debian's package is only unpacked, so that no server starts. conda-forge's has no promtool.
-$(BIN)/promtool:
+$(BIN)/promtool $(BIN)/prometheus:
 	@mkdir -p $(BIN) && rm -rf $@.debian
-	@if program=$$(command -v promtool); then ln -sf "$$program" $@; else \
-		./hack/debian.sh $@.debian prometheus && mv $@.debian/usr/bin/promtool $@ && rm -rf $@.debian; fi
+	@if program=$$(command -v $(@F)); then ln -sf "$$program" $@; else \
+		./hack/debian.sh $@.debian prometheus && mv $@.debian/usr/bin/$(@F) $@ && rm -rf $@.debian; fi
 
 $(if $(MICROMAMBA),,$(BIN)/helm) $(BIN)/golangci-lint $(BIN)/gotestsum: tools/go.mod tools/go.sum
 	@cd tools && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -o ../$@ $$(awk '$$1 ~ "/$(@F)$$" {print $$1; exit}' go.mod)
@@ -237,7 +237,7 @@ integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' 
 	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 2h $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(SUITES:%=-e '/test/suites/%$$'))
 
 .PHONY: e2e
-e2e: $(RIG) $(BIN)/mockdriver $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/gotestsum mkfs fence-agents ## The suites on a real control plane; PKGS=./test/suites/e2e TESTFLAGS="-run TestX" (root, /dev/fuse)
+e2e: $(RIG) $(BIN)/mockdriver $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/prometheus $(BIN)/gotestsum mkfs fence-agents ## The suites on a real control plane; PKGS=./test/suites/e2e TESTFLAGS="-run TestX" (root, /dev/fuse)
 	CGO_ENABLED=0 $(call report,e2e,testname) $(TAG) -vet=off -count=1 $(ONE_PER_CORE) -timeout 3h $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/suites/%),$(PKGS))
 
 .PHONY: test-agents
@@ -289,6 +289,10 @@ guards-sample:
 .PHONY: outage
 outage: $(RIG) $(BIN)/csi-attacher fence-agents ## Check that all pods recover from a two-minute storage outage with default settings, and that an API outage of 3 minutes switches no machine off, 15 min (root, /dev/fuse)
 	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 40m -run 'TestPodsLeaveDeadMountsAfterAnOutage|TestMassFailuresSwitchNothingOff' ./test/suites/e2e -defaults
+
+.PHONY: alerts
+alerts: kubernetes $(RIG_PROGRAMS) $(UPSTREAM) $(BIN)/prometheus ## Print and check the alerts of a real Prometheus and the screens of status in four failures, with default settings, 15 min (root, /dev/fuse)
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -vet=off -count=1 $(ONE_PER_CORE) -timeout 2h -run TestAlertsOfARealPrometheus $(TESTFLAGS) ./test/suites/e2e
 
 .PHONY: failures
 failures: $(RIG) $(BIN)/stepped/ha-sidecar ## Simulate mass failures of nodes and check how many pods move, 15 min (root, /dev/fuse)

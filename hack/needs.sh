@@ -43,6 +43,9 @@ fi
 if [[ "$target" =~ ^(test-all|e2e)$ ]]; then
   command -v promtool >/dev/null || command -v apt-get >/dev/null || lacks+=("promtool on the PATH: install Prometheus")
 fi
+if [[ "$target" =~ ^(test-all|e2e|alerts)$ ]]; then
+  command -v prometheus >/dev/null || command -v apt-get >/dev/null || lacks+=("prometheus on the PATH: install Prometheus")
+fi
 if [[ "$target" =~ ^(test-storage|test-ceph|demo-real|test-real|test-chaos|bench-power|bench-three-machines|bench-cnpg|conformance|test-versions|images)$ || "${2:-}" = pulled-cord ]]; then
   [ -e /dev/loop-control ] || lacks+=("loop devices: run modprobe loop, or start the container with --privileged")
   type apt-get dpkg-deb >/dev/null 2>&1 || lacks+=("Debian or Ubuntu, whose packages the nodes are made of")
