@@ -81,6 +81,12 @@ func checkMountTimeout(s situation, m *plannedMove, vol *member) move.Findings {
 		return keepWaitingPod(s, m, "no pod on another node is Ready with a volume of its driver and StorageClass", "check the storage system, and the pod's FailedMount events")
 	}
 
+	// After an outage of the storage, the kubelets retry up to two minutes apart. This one will probably succeed too.
+	if elsewhere.worksSince.After(errs.Last) {
+		return keepWaitingPod(s, m, "the storage works again on another node, and this kubelet has not tried since",
+			"wait for the kubelet's next attempt, which comes within two minutes; if that fails too, check the node's path to the storage")
+	}
+
 	wanted := failedBefore
 	if isSet {
 		wanted = timeout > 0

@@ -180,6 +180,9 @@ func (sc screen) showOutage(group []status.Outage) {
 		nodes.Insert(member.Node)
 	}
 	nodes.Delete("") // A pod may have no node yet.
+	if isOfMassFailure(o) && !sc.wide {
+		o.Step = status.Waiting // The first pod may be a trial, and its step says nothing about the others.
+	}
 	if mayNeedUser(o) {
 		color = red
 	}

@@ -122,7 +122,7 @@ func TestMoveThatIsOnTimeShowsOnlyItsStep(t *testing.T) {
 
 func TestMassFailureIsOneEntryWhateverTheStepsOfItsPods(t *testing.T) {
 	r := clusterReport()
-	for i, step := range []status.Step{status.Waiting, status.Evicting, status.Starting} {
+	for i, step := range []status.Step{status.Starting, status.Evicting, status.Waiting} {
 		r.Instance.Outages = append(r.Instance.Outages, status.Outage{
 			Namespace: "shop", Name: fmt.Sprint("db-", i), Node: fmt.Sprint("worker-", i), Failure: status.LostPath, Step: step, Blocked: true,
 			Reason: "BreakerHalfOpen", Message: "volumes of driver " + rbd + " fail on worker-0, worker-1", Remedy: "check the storage system",
@@ -131,7 +131,7 @@ func TestMassFailureIsOneEntryWhateverTheStepsOfItsPods(t *testing.T) {
 	newFixture(t).install(r)
 
 	got := run(t, "status")
-	got.want(t, exitUnprotected, "shop/db-0, shop/db-1, shop/db-2", rbd)
+	got.want(t, exitUnprotected, "shop/db-0, shop/db-1, shop/db-2", rbd, "!Starting")
 	if strings.Count(got.stdout, "check the storage system") != 1 {
 		t.Errorf("want one entry:\n%s", got.stdout)
 	}

@@ -121,7 +121,7 @@ var rows = slices.Concat(waits, []Row{
 		Meaning:    "Kubernetes has started a second copy of the pod, and the first one may still write the same volume",
 		Remedy:     "scale the workload to zero, which stops the second copy; then repair the node so that the first one stops, and check the data; do not force-delete the pod, which stops nothing",
 		Risk:       "Kubernetes would start a second writer: it replaces the pod, by default after about 6 minutes, even if the first copy still runs",
-		Prevention: "to rule that out, use a StatefulSet or a ReadWriteOncePod claim, or let the pod tolerate the taints node.kubernetes.io/unreachable and node.kubernetes.io/not-ready without a time limit",
+		Prevention: "to rule out a second writer, use a StatefulSet or a ReadWriteOncePod claim, or let the pod tolerate the taints node.kubernetes.io/unreachable and node.kubernetes.io/not-ready without a time limit",
 	},
 	{Reason: SharedDisk, Effect: Refuses, Meaning: "a move could mount a disk filesystem on two nodes, which ruins it", Remedy: "make the volume ReadWriteOnce, or stop all its pods and start them on one node once the old node has unmounted it; if it is in fact a network filesystem, annotate its claim or StorageClass ha-sidecar.io/network-filesystem=true"},
 	{

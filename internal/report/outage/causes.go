@@ -22,16 +22,16 @@ import (
 const detachesWithin = 15 * time.Second
 
 // addCause adds what decides the outage's end, whatever its move waits for.
-func (t *Tracker) addCause(o *outage, e explanation, failingStorage map[string]move.Finding) explanation {
-	// Advice for one pod, such as a cordon, would be wrong for all of them.
-	if o.kind != status.DeadNode && !o.workloadAtFault {
-		for _, pv := range t.ourVolumesOf(o.pod) {
-			e.cause = cmp.Or(e.cause, failingStorage[kube.CSISource(pv).Driver])
+func (t *Tracker) addCause(o *outage, e explanation, a activity) explanation {
+	if mass, found := t.massFailureOf(o, a.failingStorage); found {
+		e.hasFailed = true
+
+		// Advice for one pod, such as a cordon, would be wrong for all of them. But a dead node needs its own way out.
+		if o.kind != status.DeadNode || e.step == status.Starting {
+			e.cause = mass
+			e.nextObstacle = move.Finding{}
+			return e
 		}
-	}
-	if e.cause.Reason != "" {
-		e.nextObstacle = move.Finding{}
-		return e
 	}
 
 	if needsDetach := e.step != status.Starting || e.why.Reason == move.AwaitingAttach; needsDetach {
@@ -43,7 +43,20 @@ func (t *Tracker) addCause(o *outage, e explanation, failingStorage map[string]m
 	if o.kind == status.DeadNode {
 		e.why = t.warnOfSecondWriter(e.why, o.pod)
 	}
+	if a.showsLife && e.why.Effect() == move.Refuses {
+		e.why.Note = move.Join(". ", "Its machine still answers, so restarting its kubelet may be enough", e.why.Note)
+	}
 	return e
+}
+
+// massFailureOf returns the failure of the storage behind a pod's volume, if there is one.
+func (t *Tracker) massFailureOf(o *outage, byDriver map[string]move.Finding) (move.Finding, bool) {
+	for _, pv := range t.ourVolumesOf(o.pod) {
+		if f, fails := byDriver[kube.CSISource(pv).Driver]; fails && !o.workloadAtFault {
+			return f, true
+		}
+	}
+	return move.Finding{}, false
 }
 
 // describeFailingStorage adds to each mass failure whether its driver's attacher is late too. That goes for all pods of
@@ -113,7 +126,7 @@ func (t *Tracker) warnOfSecondWriter(why move.Finding, pod *v1.Pod) move.Finding
 // withLateDetach names an attacher that fails or is slow. Whatever else the move waits for, no successor starts without it.
 func (t *Tracker) withLateDetach(o *outage, e explanation) explanation {
 	for _, pv := range t.reader.VolumesOf(o.pod) {
-		w, pending := detachfence.WaitOf(cmp.Or(t.attachmentOf(pv.Name, o.node), &storagev1.VolumeAttachment{}))
+		w, pending := detachfence.WaitOf(cmp.Or(t.attachmentInTheWay(o, pv), &storagev1.VolumeAttachment{}))
 		waited := t.cfg.Clock.Since(w.Since)
 		if late := w.LastError != "" || waited >= detachesWithin; !pending || !late {
 			continue
@@ -130,6 +143,14 @@ func (t *Tracker) withLateDetach(o *outage, e explanation) explanation {
 		return e
 	}
 	return e
+}
+
+// attachmentInTheWay returns the VolumeAttachment that must go before a pod can have a volume, or nil.
+func (t *Tracker) attachmentInTheWay(o *outage, pv *v1.PersistentVolume) *storagev1.VolumeAttachment {
+	if all := t.attachmentsOf(pv.Name); o.kind == status.Stuck && len(all) == 1 && t.reader.GivesToOneNode(pv) {
+		return all[0]
+	}
+	return t.attachmentOf(pv.Name, o.node)
 }
 
 // isAttacherThatStays reports whether a pod has an attacher, and gets no successor until its machine is known to be off.

@@ -50,8 +50,8 @@ func (o *outage) stays(e explanation, now time.Time) bool {
 		return true
 	}
 
-	// Without a failure there is no move whose step could fail, and an ordinary start often has errors for a while.
-	if o.kind == status.Stuck {
+	// An ordinary start often has errors for a while. Only a late detach shows that it is not going to end.
+	if o.kind == status.Stuck && e.cause.Reason == "" {
 		return false
 	}
 

@@ -65,6 +65,8 @@ type activity struct {
 	fences []status.Wait
 	// switchesOff is true once the escalation has reached the machine fence, after which Kubernetes deletes all the node's pods.
 	switchesOff bool
+	// showsLife is true if the node does not report, although its machine answers.
+	showsLife bool
 	// failingStorage is that of move.Troubles.
 	failingStorage map[string]move.Finding
 }
@@ -87,16 +89,17 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 	moves := groupBy(slices.Concat(t.cfg.Operations(), troubles.Pending()), func(m move.Progress) string { return m.Node })
 	fences := groupBy(t.cfg.FenceWaits(), func(w status.Wait) string { return w.Node })
 	failingStorage, fencedAlive := t.describeFailingStorage(troubles.FailingStorage, found), t.findWorkingPodsInFence()
-	subjectOf, now := t.Subjects(), t.cfg.Clock.Now()
+	subjectOf, alive, now := t.Subjects(), t.cfg.Health.Evidence().Alive, t.cfg.Clock.Now()
 
 	for name, o := range found {
 		if o.isOrdinaryStart(now) {
 			continue
 		}
 
+		_, showsLife := alive[o.node]
 		e := t.explain(&o, activity{
 			moves:  slices.Concat(moves[o.node], moves[""]), // A volume that fails everywhere has a move without a node.
-			fences: fences[o.node], switchesOff: troubles.ByNode[o.node].Machine != 0, failingStorage: failingStorage,
+			fences: fences[o.node], switchesOff: troubles.ByNode[o.node].Machine != 0, showsLife: showsLife, failingStorage: failingStorage,
 		})
 		e = e.warnOfRestarts(fencedAlive)
 		o.observe(e, subjectOf(o.node), now)
@@ -129,7 +132,7 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 	case o.relapsed && slices.Contains([]move.Reason{move.Unconfirmed, move.NodeFlaps, move.WorkloadBackoff}, reason):
 		e.failing = true
 	}
-	return t.addCause(o, e, a.failingStorage)
+	return t.addCause(o, e, a)
 }
 
 // withMove explains an outage by its move, unless the objects show more.
@@ -176,7 +179,8 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 	case o.gone:
 		return explanation{step: status.Starting, why: t.explainNoSuccessor(o.pod)}
 	case o.runsTwice:
-		return explanation{step: status.Refused, final: true}.because(move.SecondWriter, "")
+		return explanation{step: status.Refused, final: true}.because(move.SecondWriter,
+			"the pod may still write its volume on node "+o.node+", and "+describeOwner(o.pod)+" has started a second copy on another node")
 	case o.pod.Spec.NodeName == o.node && !o.stayed && !slices.ContainsFunc(t.reader.VolumesOf(o.pod), t.isOurs):
 		return explanation{step: status.Refused, why: move.Finding{
 			Reason: move.NotWatched, Detail: move.Join(", and ", o.detail, "the pod has no CSI volume, so ha-sidecar does not move it"),

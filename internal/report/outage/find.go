@@ -32,25 +32,32 @@ func (t *Tracker) find() map[string]outage {
 	afterFailure, stillStuck := t.remembered(last, waiting)
 
 	// If several of them name one pod, the first explains it.
-	candidates := slices.Concat(hit, t.onFailedVolumes(), afterFailure, t.ofOpenRecords(), waiting, t.waitingForMoves(), stillStuck, t.stuck())
+	candidates := slices.Concat(hit, t.onFailedVolumes(), afterFailure, t.sinceLastCheck(t.ofOpenRecords()), waiting, t.sinceLastCheck(t.waitingForMoves()), stillStuck, t.stuck())
 
+	earlierOf := t.bySuccessor(last, slices.Concat(afterFailure, stillStuck))
 	found, confirmed := map[string]outage{}, t.confirmations()
 	for _, candidate := range candidates {
 		o, down := t.follow(candidate, evidence)
 		name := move.PodName(o.pod)
-		if _, known := found[name]; known || !down || !t.isListed(o) {
+		if _, known := found[name]; known || !down {
 			continue
 		}
 
-		earlier, known := last[name]
-		if !known {
-			earlier = last[move.PodName(candidate.pod)] // The successor of a ReplicaSet's pod has another name.
+		earlier := earlierOf[name]
+		if !t.isListed(o) && !t.hasLostItsVolumes(o, earlier) {
+			continue
 		}
+
 		if o.kind != status.Stuck {
 			earlier = earlier.beforeFailure(t.cfg.Clock.Now())
 		}
 
 		o.announced = t.isAnnounced(o, earlier, evidence)
+
+		// A new pod is down for longer than it exists only if it succeeds one that was. A new leader has to assume that.
+		if !t.checkedAt.Load().IsZero() {
+			o.since = move.Latest(o.since, o.pod.CreationTimestamp.Time)
+		}
 		o.continueFrom(earlier, t.cfg.Clock.Now())
 		o.confirmed = cmp.Or(o.confirmed, confirmed[o.node])
 		o.workloadAtFault = t.isWorkloadAtFault(o)
@@ -177,13 +184,12 @@ func (t *Tracker) onFailedVolumes() (hit []outage) {
 		}
 		current := fails && v.SuspectUntil.IsZero()
 		users := t.cfg.Failover.PodsUsing(v.Key.Handle)
-		namesPods := slices.ContainsFunc(users, func(pod *v1.Pod) bool { return pod.Spec.NodeName == v.Key.Node && reportsLostVolume(pod) })
 		for _, pod := range users {
 			if !current && !t.cannotMount(pod, v) {
 				continue
 			}
-			if namesPods && !reportsLostVolume(pod) && move.IsReady(pod) && pod.CreationTimestamp.After(v.Since) {
-				continue // it has a newer mount than the pod whose volume fails
+			if hasOwnMountThatWorks(pod, v, users) {
+				continue
 			}
 			if v.Key.Everywhere() || pod.Spec.NodeName == v.Key.Node {
 				f := failure{node: pod.Spec.NodeName, kind: status.LostPath, since: v.Since, detail: move.Join(": ", "a volume fails", cmp.Or(v.Message, v.Reason))}
@@ -192,6 +198,24 @@ func (t *Tracker) onFailedVolumes() (hit []outage) {
 		}
 	}
 	return hit
+}
+
+// hasOwnMountThatWorks reports whether a Ready pod shares a failing volume with another pod on its node, and only that
+// other pod's mount is known to fail.
+func hasOwnMountThatWorks(pod *v1.Pod, v volume.Verdict, users []*v1.Pod) bool {
+	if !move.IsReady(pod) || reportsLostVolume(pod) {
+		return false
+	}
+	if v.MountFails && !v.PathLost {
+		return true
+	}
+
+	hasFailedMount := func(other *v1.Pod) bool {
+		isOlder := !other.CreationTimestamp.After(v.Since)
+		explainsFailure := isOlder || reportsLostVolume(other)
+		return explainsFailure && other.Spec.NodeName == v.Key.Node
+	}
+	return pod.CreationTimestamp.After(v.Since) && slices.ContainsFunc(users, hasFailedMount)
 }
 
 // cannotMount reports whether a pod waits for a volume that has failed on its node. Health takes minutes to confirm that.
@@ -211,6 +235,13 @@ func reportsLostVolume(pod *v1.Pod) bool {
 	return slices.ContainsFunc(pod.Status.VolumeHealth, func(entry v1.PodVolumeHealth) bool {
 		return slices.ContainsFunc(entry.HealthConditions, func(c v1.VolumeHealthCondition) bool { return c.Status == v1.VolumeHealthInaccessible })
 	})
+}
+
+// hasLostItsVolumes reports whether the pod of a known outage has been replaced, and has no volume yet that would show
+// whose it is. An ephemeral volume is deleted with its pod.
+func (t *Tracker) hasLostItsVolumes(o, earlier outage) bool {
+	isReplaced := o.gone || o.isSuccessor
+	return earlier.pod != nil && isReplaced && len(t.reader.VolumesOf(o.pod)) == 0
 }
 
 // isListed reports whether an outage is this installation's. ha-sidecar cluster also lists the pods that a dead node keeps

@@ -43,6 +43,33 @@ func (t *Tracker) remembered(last map[string]outage, waiting []outage) (afterFai
 	return afterFailure, stuck
 }
 
+// bySuccessor returns the outages of the last check by pod. It also lists each one whose pod has ended under the names
+// of that pod's successors, which a ReplicaSet names anew.
+func (t *Tracker) bySuccessor(last map[string]outage, remembered []outage) map[string]outage {
+	byName := maps.Clone(last)
+	for _, o := range remembered {
+		if o.isActive() {
+			continue
+		}
+
+		for _, pod := range t.successorsOf(o) {
+			if _, known := byName[move.PodName(pod)]; !known {
+				byName[move.PodName(pod)] = last[move.PodName(o.pod)]
+			}
+		}
+	}
+	return byName
+}
+
+// sinceLastCheck dates the outages that only a move shows. The move may be much older than they are: if its node comes
+// back while its fence is pending, the pods work until that fence lands. An outage that the last check knew keeps its age.
+func (t *Tracker) sinceLastCheck(outages []outage) []outage {
+	for i := range outages {
+		outages[i].since = move.Latest(outages[i].since, *t.checkedAt.Load())
+	}
+	return outages
+}
+
 // beforeFailure returns what counts of a stuck pod's wait once a failure hits that pod. Any other outage counts whole.
 func (o outage) beforeFailure(now time.Time) outage {
 	switch {

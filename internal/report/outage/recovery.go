@@ -177,6 +177,10 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 	for _, pv := range t.reader.VolumesOf(o.pod) {
 		pods = append(pods, t.usersOf(pv)...)
 	}
+	if hasEphemeralVolume(o.pod) {
+		pods = append(pods, t.unreadyPodsOfOwner(o.pod)...)
+	}
+
 	// An older pod that shares the claim replaces nothing.
 	pods = slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return pod.CreationTimestamp.Before(&o.pod.CreationTimestamp) })
 
@@ -186,4 +190,15 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 		return own
 	}
 	return pods
+}
+
+func hasEphemeralVolume(pod *v1.Pod) bool {
+	return slices.ContainsFunc(pod.Spec.Volumes, func(vol v1.Volume) bool { return vol.Ephemeral != nil })
+}
+
+// unreadyPodsOfOwner finds the successors that no claim leads to.
+func (t *Tracker) unreadyPodsOfOwner(pod *v1.Pod) []*v1.Pod {
+	return slices.DeleteFunc(slices.Concat(t.unreadyPods(unscheduled), t.unreadyPods(troubled)), func(other *v1.Pod) bool {
+		return other.Namespace != pod.Namespace || ownerOf(other).Name != ownerOf(pod).Name
+	})
 }

@@ -115,7 +115,9 @@ type Tracker struct {
 	recorded                     kube.Index[v1.PersistentVolume]
 	durations                    *metrics.HistogramVec
 	// last has the outages of the last check, by pod. Only Run replaces it, so that asking changes nothing.
-	last           atomic.Pointer[map[string]outage]
+	last atomic.Pointer[map[string]outage]
+	// checkedAt is the time of that check, or zero.
+	checkedAt      atomic.Pointer[time.Time]
 	missingObjects atomic.Pointer[missingObjects]
 }
 
@@ -169,6 +171,7 @@ func New(cfg Config) (*Tracker, error) {
 		attaches:    attaches{at: map[string]time.Time{}}, undetected: move.Unconfirmed,
 	}
 	t.last.Store(&map[string]outage{})
+	t.checkedAt.Store(&time.Time{})
 	t.missingObjects.Store(&missingObjects{})
 	var errs [15]error
 	t.podsOn, errs[0] = kube.NewIndex(pods, byNode, indexStatefulPod)
@@ -215,6 +218,7 @@ func (t *Tracker) check(ctx context.Context) error {
 	t.explainAll(found)
 	t.attaches.forgetBefore(t.cfg.Clock.Now().Add(-unknownOwnerFor))
 	before := *t.last.Swap(&found)
+	t.checkedAt.Store(new(t.cfg.Clock.Now()))
 
 	return errors.Join(t.completeRecords(ctx, before, found), t.readMissingObjects(ctx, found))
 }

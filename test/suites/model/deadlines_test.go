@@ -57,6 +57,8 @@ type pagerJudge struct {
 	// outages has the current outage of each workload, and ended the earlier ones.
 	outages map[string]*podOutage
 	ended   []*podOutage
+	// ranOn has the machines on which each workload has last worked.
+	ranOn map[string][]*machine
 	// start is when the judge began to watch. Its messages count the seconds from there.
 	start, scrapedAt time.Time
 	// hasPaged is true once any critical alert has fired.
@@ -66,7 +68,7 @@ type pagerJudge struct {
 }
 
 func newPagerJudge(w *world) *pagerJudge {
-	return &pagerJudge{w: w, maintenance: announcements{}, outages: map[string]*podOutage{}, start: time.Now()}
+	return &pagerJudge{w: w, maintenance: announcements{}, outages: map[string]*podOutage{}, ranOn: map[string][]*machine{}, start: time.Now()}
 }
 
 // observe must run once a second, without the world's lock. It reports whether it has scraped the metrics.
@@ -104,6 +106,7 @@ func (j *pagerJudge) notePods() {
 			continue
 		}
 
+		j.ranOn[name] = j.w.writersOf(name)
 		o := j.outages[name]
 		if o == nil {
 			continue
@@ -136,7 +139,14 @@ func (j *pagerJudge) noteDown(template *v1.Pod) {
 		o.downSince = now
 	}
 
+	// A graceful shutdown can stop a pod, and have it replaced, within one second.
 	dead := j.w.deadMachinesOf(name)
+	for _, m := range j.ranOn[name] {
+		if m.shutdown != nil && o.began.Equal(now) {
+			dead = append(dead, m)
+		}
+	}
+
 	for _, m := range dead {
 		if now.Sub(o.began) <= renewInterval && m.renewed.Before(o.heartbeat) {
 			o.heartbeat = m.renewed

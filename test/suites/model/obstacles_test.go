@@ -30,7 +30,7 @@ type obstacle struct {
 
 // obstaclesOf returns the obstacles of a workload that is down.
 func (w *world) obstaclesOf(template *v1.Pod) []obstacle {
-	found := slices.Concat(w.obstaclesOfDetach(template.Name), w.obstaclesOfStorage())
+	found := slices.Concat(w.obstaclesOfDetach(template.Name), w.obstaclesOfStorage(template.Name))
 	for _, m := range w.deadMachinesOf(template.Name) {
 		found = append(found, w.obstaclesOfDeadNode(template, m)...)
 	}
@@ -65,9 +65,14 @@ func (w *world) obstaclesOfDetach(workload string) []obstacle {
 	return nil
 }
 
-// obstaclesOfStorage finds an outage of the whole storage, once it has broken the mounts of several nodes.
-func (w *world) obstaclesOfStorage() []obstacle {
-	struck := slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool { return !m.responds() || len(m.awaitsStorage) == 0 })
+// obstaclesOfStorage finds an outage of the whole storage, once it has broken the mounts of a workload's driver on
+// several nodes. On one node alone, it cannot be told from a lost path.
+func (w *world) obstaclesOfStorage(workload string) []obstacle {
+	hasSameDriver := func(other string) bool { return needsAttachment(other) == needsAttachment(workload) }
+	struck := slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool {
+		return !m.responds() || !slices.ContainsFunc(m.awaitsStorage.UnsortedList(), hasSameDriver)
+	})
+
 	switch {
 	case len(struck) < 2:
 		return nil
