@@ -251,6 +251,9 @@ func (b *Budget) FailingStorage() map[string]move.Finding {
 				"Pods are moved only as trials, and the others follow if a trial runs", driver, text.Names(lost)),
 			Remedy: "check the storage system, and the network between it and the nodes",
 		}
+		if b.domainOf(driver).StorageIsDown {
+			f.Detail += ". That storage is not known to work on any other node"
+		}
 		if breaker.State() == Open {
 			f.Reason = move.BreakerOpen
 			f.Until = breaker.Until

@@ -34,9 +34,16 @@ func (t *Tracker) addCause(o *outage, e explanation, a activity) explanation {
 		}
 	}
 
-	if needsDetach := e.step != status.Starting || e.why.Reason == move.AwaitingAttach; needsDetach {
+	switch {
+	case e.step != status.Starting, e.why.Reason == move.AwaitingAttach:
 		e = t.withLateDetach(o, e)
+	case o.gone, o.pod.Spec.NodeName == "": // A successor with a node would not end the outage.
+		late := t.withLateDetach(o, explanation{})
+		e.nextObstacle = late.cause
+		e.failing = e.failing || late.isFailing()
+		e.hasFailed = e.hasFailed || late.hasFailed
 	}
+
 	if e.why.Reason == move.PowerOff { // some platforms detach only from a machine that is off
 		e.causeError = cmp.Or(e.causeError, e.lastError)
 	}

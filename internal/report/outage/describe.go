@@ -36,7 +36,8 @@ func (o *outage) observe(e explanation, subject move.Subject, now time.Time) {
 		o.wait.Remedy = e.cause.RemedyFor(subject)
 	}
 
-	if e.isFailing() {
+	// A step that fails right after a refusal has not made the move any likelier.
+	if e.isFailing() || e.shown().Effect() != move.Delays {
 		o.failingSince = cmp.Or(o.failingSince, now)
 	} else {
 		o.failingSince = time.Time{}

@@ -235,7 +235,7 @@ func (t *Tracker) explainUnscheduled(o *outage) explanation {
 		return e.because(move.AwaitingNode, detail)
 	}
 
-	e.failing = kube.Unschedulable(o.pod)
+	e.failing = true
 	return e.because(move.Unscheduled, detail)
 }
 

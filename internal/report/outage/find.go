@@ -241,7 +241,7 @@ func reportsLostVolume(pod *v1.Pod) bool {
 // whose it is. An ephemeral volume is deleted with its pod.
 func (t *Tracker) hasLostItsVolumes(o, earlier outage) bool {
 	isReplaced := o.gone || o.isSuccessor
-	return earlier.pod != nil && isReplaced && len(t.reader.VolumesOf(o.pod)) == 0
+	return earlier.pod != nil && isReplaced && hasEphemeralVolume(o.pod) && len(t.reader.VolumesOf(o.pod)) == 0
 }
 
 // isListed reports whether an outage is this installation's. ha-sidecar cluster also lists the pods that a dead node keeps

@@ -8,6 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
@@ -39,7 +40,7 @@ func (t *Tracker) stuck() (stuck []outage) {
 		}
 
 		// A successor that waits for this pod is stuck itself. One that does not wait may be a second writer.
-		o := outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: stoppedAt(pod)}, pod: pod}
+		o := outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: deletedAt(pod)}, pod: pod}
 		if successors := t.successorsOf(o); len(successors) == 0 || t.runsTwice(o, successors, volume.NodeEvidence{}) {
 			stuck = append(stuck, o)
 		}
@@ -57,6 +58,11 @@ func (t *Tracker) cannotStop(pod *v1.Pod) bool { return isOverdueToStop(pod, t.c
 
 func isOverdueToStop(pod *v1.Pod, now time.Time) bool {
 	return pod.DeletionTimestamp != nil && now.Sub(stoppedAt(pod)) >= stopsWithin
+}
+
+// deletedAt is when the grace period of a deleted pod began. It has served no request since.
+func deletedAt(pod *v1.Pod) time.Time {
+	return pod.DeletionTimestamp.Add(-time.Duration(ptr.Deref(pod.DeletionGracePeriodSeconds, 0)) * time.Second)
 }
 
 // stoppedAt is the end of a deleted pod's grace period. Its kubelet's last deletion takes that period back, so the

@@ -119,6 +119,11 @@ func (j *pagerJudge) notePods() {
 			o.lastDown = time.Now()
 		}
 
+		// Without a node monitor, only its kubelet can report that a volume works again.
+		if !j.w.nodeMonitor && slices.ContainsFunc(j.ranOn[name], func(m *machine) bool { return m.mute }) {
+			o.lastDown = time.Now()
+		}
+
 		if time.Since(o.lastDown) > pageEndsWithin+time.Second {
 			j.ended = append(j.ended, o)
 			delete(j.outages, name)

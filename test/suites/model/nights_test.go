@@ -87,15 +87,15 @@ func TestOutageBehindAnotherWaitPagesInTime(t *testing.T) {
 	playNights(t, withoutMonitor, nightSeeds(98, 164, 185, 285, 20135, 20319, 20895))
 }
 
-// These have a hung attacher behind an open breaker, a successor that is hit again before its first report, and a fence
-// that lands after its node has come back.
+// These have a hung attacher behind an open breaker, a successor that is hit again before its first report, a fence
+// that lands after its node has come back, a scale-up during a move, and a restart behind a hung attacher.
 func TestAdviceHoldsWhereFaultsOverlap(t *testing.T) {
-	playNights(t, asDrawn, nightSeeds(44, 16, 747))
+	playNights(t, asDrawn, nightSeeds(44, 16, 747, 1083, 1226))
 }
 
-// These have a hung runtime, two Deployments on one claim, and a successor that cannot mount from a dead array.
+// These have a hung runtime, two Deployments on one claim, and two dead arrays whose trials cannot mount.
 func TestQuietOutagesPageInTime(t *testing.T) {
-	playNights(t, asDrawn, []nightSeed{{number: 15, quiet: true}, {number: 39, quiet: true}, {number: 24, quiet: true}})
+	playNights(t, asDrawn, []nightSeed{{number: 15, quiet: true}, {number: 39, quiet: true}, {number: 24, quiet: true}, {number: 1053, quiet: true}})
 }
 
 func asDrawn(*setup) {}

@@ -61,7 +61,7 @@ func TestPodIsDownWithoutAKnownFailure(t *testing.T) {
 				if w.run(2 * time.Minute); !w.outageOf("db-4").Blocked {
 					t.Errorf("the outage is %+v", w.outageOf("db-4"))
 				}
-				w.awaitPage(2*time.Minute + 30*time.Second) // A pod that does not stop has had its grace period first.
+				w.awaitPage(2 * time.Minute)
 			})
 		})
 	}
