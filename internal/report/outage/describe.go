@@ -70,7 +70,10 @@ func (t *Tracker) describe(o *outage, e explanation, subject move.Subject, now t
 		Step: e.step, Reason: string(why.Reason), Message: why.Explanation(), LastError: e.shownError(),
 	}
 
-	pod := downPod{downFor: now.Sub(o.since), stays: o.stays(e, now), inMaintenance: o.announced, workloadAtFault: o.workloadAtFault}
+	pod := downPod{
+		downFor: now.Sub(move.Latest(o.since, o.excusedUntil)), stays: o.stays(e, now),
+		inMaintenance: o.announced, workloadAtFault: o.workloadAtFault,
+	}
 	if o.announced {
 		fate := t.reader.FateOf(o.pod)
 		pod.secondWriterSoon = fate.SecondWriter && fate.After < pageInMaintenanceAfter

@@ -61,6 +61,12 @@ func (t *Tracker) find() map[string]outage {
 		o.continueFrom(earlier, t.cfg.Clock.Now())
 		o.confirmed = cmp.Or(o.confirmed, confirmed[o.node])
 		o.workloadAtFault = t.isWorkloadAtFault(o)
+
+		// What a new leader only assumes must not restart the pager's time.
+		hasEvidence := o.workloadAtFault && !t.missingObjects.Load().readAt.IsZero()
+		if hasEvidence && o.kind == status.Stuck {
+			o.excusedUntil = t.cfg.Clock.Now()
+		}
 		found[name] = o
 	}
 	return found

@@ -94,6 +94,7 @@ func (o *outage) continueFrom(earlier outage, now time.Time) {
 	o.confirmed = cmp.Or(earlier.confirmed, o.confirmed)
 	o.wait = earlier.wait
 	o.failingSince = earlier.failingSince
+	o.excusedUntil = earlier.excusedUntil
 
 	if !o.stayed {
 		o.hitAt = now

@@ -140,6 +140,8 @@ type outage struct {
 	wait     status.Wait
 	// failingSince is since when the step has been failing, or zero.
 	failingSince time.Time
+	// excusedUntil is when the workload of a stuck pod was last shown to be at fault. Only the time since then pages.
+	excusedUntil time.Time
 	// announced is true if maintenance explains the outage, and workloadAtFault if the pod's own spec or program does.
 	announced, workloadAtFault bool
 }

@@ -62,7 +62,21 @@ func TestSecretThatHasBeenCreatedExcusesNoBrokenNode(t *testing.T) {
 			delete(w.ownFaults, "db-1")
 			failSandboxes(m)
 		}, "n1")
-		w.awaitPage(5 * time.Minute)
+		w.awaitPage(6 * time.Minute) // The events are read every 30 s.
+	})
+}
+
+func TestPodWhoseSpecIsRepairedGetsTheTimeOfAnOrdinaryStart(t *testing.T) {
+	play(t, onlyDetach, func(w *world) {
+		w.restartWithoutSecret("db-1")
+		w.run(10 * time.Minute)
+
+		w.do(func() {
+			delete(w.ownFaults, "db-1")
+			w.slowMounts["db-1"] = slowMount{stage: 40 * time.Second}
+			w.restartOnSameNode("db-1")
+		})
+		w.wantNoPagingPodFor(time.Minute)
 	})
 }
 
