@@ -51,6 +51,10 @@ func (o *outage) stays(e explanation, now time.Time) bool {
 		return true
 	}
 
+	if e.nextObstacle.Reason != "" && e.nextObstacle.Effect() == move.Refuses {
+		return true
+	}
+
 	// An ordinary start often has errors for a while. Only a late detach shows that it is not going to end.
 	if o.kind == status.Stuck && e.cause.Reason == "" {
 		return false

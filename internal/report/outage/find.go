@@ -35,6 +35,7 @@ func (t *Tracker) find() map[string]outage {
 	candidates := slices.Concat(hit, t.onFailedVolumes(), afterFailure, t.sinceLastCheck(t.ofOpenRecords()), waiting, t.sinceLastCheck(t.waitingForMoves()), stillStuck, t.stuck())
 
 	earlierOf := t.bySuccessor(last, slices.Concat(afterFailure, stillStuck))
+	inMaintenance := nodesInMaintenance(last)
 	found, confirmed := map[string]outage{}, t.confirmations()
 	for _, candidate := range candidates {
 		o, down := t.follow(candidate, evidence)
@@ -52,7 +53,8 @@ func (t *Tracker) find() map[string]outage {
 			earlier = earlier.beforeFailure(t.cfg.Clock.Now())
 		}
 
-		o.announced = t.isAnnounced(o, earlier, evidence)
+		joinsMaintenance := o.kind == status.DeadNode && earlier.pod == nil && inMaintenance.Has(o.node)
+		o.announced = joinsMaintenance || t.isAnnounced(o, earlier, evidence)
 
 		// A new pod is down for longer than it exists only if it succeeds one that was. A new leader has to assume that.
 		if !t.checkedAt.Load().IsZero() {
@@ -110,7 +112,12 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 		}
 		waiting = append(waiting, t.waitingForVolumes(f)...)
 	}
-	return hit, waiting
+
+	// A successor may itself be on a failed node. That explains it better than the failure of its predecessor.
+	hasEnded := func(o outage) bool { return !o.isActive() }
+	active := slices.DeleteFunc(slices.Clone(hit), hasEnded)
+	ended := slices.DeleteFunc(hit, func(o outage) bool { return o.isActive() })
+	return append(active, ended...), waiting
 }
 
 // notReadySinceReturn returns the pods that have not become Ready again since their node came back. It reads only the

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -32,6 +33,19 @@ func (t *Tracker) isAnnounced(o, earlier outage, evidence volume.NodeEvidence) b
 
 	// A cordon or a pause after the failure is a reaction to it, and must not delay the page.
 	return isNew && isYoung && t.isCordonedOrPaused(o)
+}
+
+// nodesInMaintenance returns the nodes that are still down for maintenance. It covers a pod that is wanted there only
+// later, as after a scale-up.
+func nodesInMaintenance(outages map[string]outage) sets.Set[string] {
+	nodes := sets.New[string]()
+	for _, o := range outages {
+		isStillThere := !o.stayed && !o.isSuccessor && !o.gone
+		if o.announced && o.kind == status.DeadNode && isStillThere {
+			nodes.Insert(o.node)
+		}
+	}
+	return nodes
 }
 
 func (t *Tracker) isCordonedOrPaused(o outage) bool {

@@ -88,9 +88,10 @@ func TestOutageBehindAnotherWaitPagesInTime(t *testing.T) {
 }
 
 // These have a hung attacher behind an open breaker, a successor that is hit again before its first report, a fence
-// that lands after its node has come back, a scale-up during a move, and a restart behind a hung attacher.
+// that lands after its node has come back, a scale-up during a move, a restart behind a hung attacher, a successor on a
+// dead node, a scale-up during maintenance, and a power-off that cannot help a pod.
 func TestAdviceHoldsWhereFaultsOverlap(t *testing.T) {
-	playNights(t, asDrawn, nightSeeds(44, 16, 747, 1083, 1226))
+	playNights(t, asDrawn, nightSeeds(44, 16, 747, 1083, 1226, 970003, 970024, 970053))
 }
 
 // These have a hung runtime, two Deployments on one claim, and two dead arrays whose trials cannot mount.
