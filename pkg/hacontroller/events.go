@@ -104,9 +104,11 @@ var releasedNames = map[move.Reason]Reason{move.DaemonSet: ReasonDaemonSet, move
 
 func reasonOf(r move.Reason) Reason { return cmp.Or(releasedNames[r], Reason(r)) }
 
-// Sentence explains the reason to users, and what they can do.
-func (r Reason) Sentence() string {
-	return move.Finding{Reason: r.inTable()}.EventMessage(move.Subject{})
+// Sentence explains the reason to users, and what they can do. It names the settings of a sidecar.
+func (r Reason) Sentence() string { return r.sentenceFor(move.Subject{Sidecar: true}) }
+
+func (r Reason) sentenceFor(s move.Subject) string {
+	return move.Finding{Reason: r.inTable()}.EventMessage(s)
 }
 
 func (r Reason) inTable() move.Reason {
@@ -145,7 +147,7 @@ func (hac *HAController) refuse(ctx context.Context, obj object, reason Reason, 
 	if !hac.shouldReport(obj, reason) {
 		return
 	}
-	explanation := move.Subject{Sidecar: !hac.drivers.IsCluster()}.Reword(reason.Sentence()) + strings.Join(notes, "")
+	explanation := reason.sentenceFor(move.Subject{Sidecar: !hac.drivers.IsCluster()}) + strings.Join(notes, "")
 	klog.FromContext(ctx).Info("Not moved", "object", klog.KObj(obj), "reason", reason, "explanation", explanation)
 	format := "Not moved off a failing volume: %s"
 	if reason == ReasonUnfenceWaits {
