@@ -189,6 +189,9 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 	if own := slices.DeleteFunc(slices.Clone(pods), hasOtherOwner); len(own) > 0 {
 		return own
 	}
+	if move.IsOwnedBy(o.pod, "ReplicaSet") && t.lacksReplicas(o.pod) {
+		return nil // Its successor has yet to be created.
+	}
 	return pods
 }
 

@@ -94,9 +94,9 @@ func TestAdviceHoldsWhereFaultsOverlap(t *testing.T) {
 	playNights(t, asDrawn, nightSeeds(44, 16, 747, 1083, 1226, 970003, 970024, 970053))
 }
 
-// These have a hung runtime, two Deployments on one claim, and two dead arrays whose trials cannot mount.
+// These have a hung runtime, two Deployments on one claim, and three dead arrays whose trials cannot mount.
 func TestQuietOutagesPageInTime(t *testing.T) {
-	playNights(t, asDrawn, []nightSeed{{number: 15, quiet: true}, {number: 39, quiet: true}, {number: 24, quiet: true}, {number: 1053, quiet: true}})
+	playNights(t, asDrawn, []nightSeed{{number: 15, quiet: true}, {number: 39, quiet: true}, {number: 24, quiet: true}, {number: 1053, quiet: true}, {number: 970167, quiet: true}})
 }
 
 func asDrawn(*setup) {}
