@@ -195,7 +195,8 @@ func (sc screen) showOutage(group []status.Outage) {
 	if sc.wide || isExplained(o) {
 		sc.showCause("    Why:", o.Message)
 	}
-	if showsError := sc.wide || mayNeedUser(o); showsError && !strings.Contains(o.Message, o.LastError) {
+	showsError := sc.wide || mayNeedUser(o)
+	if showsError && !strings.Contains(o.Message, o.LastError) {
 		sc.showCause("    Error:", o.LastError)
 	}
 	if !o.NextBy.IsZero() {

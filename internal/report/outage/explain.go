@@ -88,8 +88,11 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 	troubles := t.cfg.Failover.Troubles()
 	moves := groupBy(slices.Concat(t.cfg.Operations(), troubles.Pending()), func(m move.Progress) string { return m.Node })
 	fences := groupBy(t.cfg.FenceWaits(), func(w status.Wait) string { return w.Node })
-	failingStorage, fencedAlive := t.describeFailingStorage(troubles.FailingStorage, found), t.findWorkingPodsInFence()
-	subjectOf, alive, now := t.Subjects(), t.cfg.Health.Evidence().Alive, t.cfg.Clock.Now()
+	failingStorage := t.describeFailingStorage(troubles.FailingStorage, found)
+	fencedAlive := t.findWorkingPodsInFence()
+	subjectOf := t.Subjects()
+	alive := t.cfg.Health.Evidence().Alive
+	now := t.cfg.Clock.Now()
 
 	for name, o := range found {
 		if o.isOrdinaryStart(now) {
@@ -142,7 +145,8 @@ func (e explanation) withMove(o *outage, m move.Progress, switchesOff bool) expl
 	case m.Why.Reason == move.NoUser && o.kind == status.LostPath: // Kubernetes detaches the volume of an evicted pod
 	case m.Why.Reason == move.NoUser && m.Why.Until.IsZero(): // the machine's fence begins once a successor waits
 	case m.Step == status.Observed:
-		e.step, e.why = m.Step, move.Finding{Reason: move.OnlyObserving, Detail: e.why.Detail}
+		e.step = m.Step
+		e.why = move.Finding{Reason: move.OnlyObserving, Detail: e.why.Detail}
 	case m.Step == status.Refused && switchesOff:
 		return explanation{step: status.Waiting, nextObstacle: m.Outlook.NextObstacle}.because(move.PowerOff, "")
 	case m.Why.Reason == move.InProgress:

@@ -27,7 +27,8 @@ const (
 
 // find returns the outages by pod.
 func (t *Tracker) find() map[string]outage {
-	last, evidence := *t.last.Load(), t.cfg.Health.Evidence()
+	last := *t.last.Load()
+	evidence := t.cfg.Health.Evidence()
 	hit, waiting := t.onFailedNodes()
 	afterFailure, stillStuck := t.remembered(last, waiting)
 
@@ -36,7 +37,9 @@ func (t *Tracker) find() map[string]outage {
 
 	earlierOf := t.bySuccessor(last, slices.Concat(afterFailure, stillStuck))
 	inMaintenance := nodesInMaintenance(last)
-	found, confirmed := map[string]outage{}, t.confirmations()
+	confirmed := t.confirmations()
+
+	found := map[string]outage{}
 	for _, candidate := range candidates {
 		o, down := t.follow(candidate, evidence)
 		name := move.PodName(o.pod)
