@@ -33,7 +33,10 @@ func (t *Tracker) find() map[string]outage {
 	afterFailure, stillStuck := t.remembered(last, waiting)
 
 	// If several of them name one pod, the first explains it.
-	candidates := slices.Concat(hit, t.onFailedVolumes(), afterFailure, t.sinceLastCheck(t.ofOpenRecords()), waiting, t.sinceLastCheck(t.waitingForMoves()), stillStuck, t.stuck())
+	candidates := slices.Concat(
+		hit, t.onFailedVolumes(), afterFailure, t.sinceLastCheck(t.ofOpenRecords()), t.sinceLastCheck(t.goneWithOwners(last)),
+		waiting, t.sinceLastCheck(t.waitingForMoves()), stillStuck, t.stuck(),
+	)
 
 	earlierOf := t.bySuccessor(last, slices.Concat(afterFailure, stillStuck))
 	inMaintenance := nodesInMaintenance(last)
@@ -64,6 +67,7 @@ func (t *Tracker) find() map[string]outage {
 			o.since = move.Latest(o.since, o.pod.CreationTimestamp.Time)
 		}
 		o.continueFrom(earlier, t.cfg.Clock.Now())
+		o.owned = t.ownedPods(o, earlier)
 		o.confirmed = cmp.Or(o.confirmed, confirmed[o.node])
 		o.workloadAtFault = t.isWorkloadAtFault(o)
 

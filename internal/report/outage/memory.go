@@ -22,10 +22,7 @@ func (t *Tracker) remembered(last map[string]outage, waiting []outage) (afterFai
 
 	for _, name := range slices.Sorted(maps.Keys(last)) {
 		o := last[name]
-		pod, err := t.pods.Pods(o.pod.Namespace).Get(o.pod.Name)
-		if o.gone = err != nil || pod.UID != o.pod.UID; !o.gone {
-			o.pod = pod
-		}
+		o.pod, o.gone = t.refresh(o.pod)
 
 		// A stuck pod keeps its time if it is replaced, so that deleting it again and again silences no page.
 		if o.kind == status.Stuck {
@@ -41,6 +38,51 @@ func (t *Tracker) remembered(last map[string]outage, waiting []outage) (afterFai
 		}
 	}
 	return afterFailure, stuck
+}
+
+// refresh returns the present state of a pod, or the given one if the pod is gone.
+func (t *Tracker) refresh(pod *v1.Pod) (_ *v1.Pod, gone bool) {
+	current, err := t.pods.Pods(pod.Namespace).Get(pod.Name)
+	if err != nil || current.UID != pod.UID {
+		return pod, true
+	}
+	return current, false
+}
+
+// ownedPods returns the pods that belong to the pod of an outage or to its predecessor, such as KubeVirt's pod for a
+// hotplugged disk. They have to be remembered, because they can disappear between two checks.
+func (t *Tracker) ownedPods(o, earlier outage) []*v1.Pod {
+	owned := slices.DeleteFunc(slices.Clone(earlier.owned), t.isGone)
+	for _, pod := range t.podsOn(o.node) {
+		belongs := move.IsOwnedBy(pod, "Pod") && ownerOf(pod).UID == o.pod.UID
+		isKnown := slices.ContainsFunc(owned, func(other *v1.Pod) bool { return other.UID == pod.UID })
+		if belongs && !isKnown && isActive(pod) {
+			owned = append(owned, pod)
+		}
+	}
+	return owned
+}
+
+func (t *Tracker) isGone(pod *v1.Pod) bool {
+	_, gone := t.refresh(pod)
+	return gone
+}
+
+// goneWithOwners returns the pods that have disappeared while their owning pod was down, even if no failure has hit them.
+func (t *Tracker) goneWithOwners(last map[string]outage) (gone []outage) {
+	for _, name := range slices.Sorted(maps.Keys(last)) {
+		for _, pod := range last[name].owned {
+			if !t.isGone(pod) {
+				continue
+			}
+
+			o := last[name].hit(pod)
+			o.gone = true
+			o.wantedAt = t.cfg.Clock.Now()
+			gone = append(gone, o)
+		}
+	}
+	return gone
 }
 
 // bySuccessor returns the outages of the last check by pod. It also lists each one whose pod has ended under the names

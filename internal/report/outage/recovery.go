@@ -78,6 +78,8 @@ func (t *Tracker) follow(o outage, evidence volume.NodeEvidence) (_ outage, down
 	successors := t.successorsOf(o)
 	o.runsTwice = t.runsTwice(o, successors, evidence)
 	if o.runsTwice {
+		state, _ := t.stateOf(o.pod.Spec.NodeName)
+		o.bootID = state.BootID
 		return o, true
 	}
 
@@ -127,6 +129,13 @@ func (t *Tracker) isStillDown(o outage) bool {
 		return true
 	}
 
+	// If a Node is deleted and registers again, nothing has marked its pods as not Ready. Their status is the old one.
+	state, _ := t.stateOf(o.pod.Spec.NodeName)
+	isStale := move.ReadyChangedAt(o.pod).Before(state.Since) && t.cfg.Clock.Since(state.Since) < firstReportWithin
+	if o.stayed && isStale {
+		return true
+	}
+
 	// A program that is not Ready is at fault itself only on a sound node. One that has just been away may fail again.
 	isInDoubt := o.stayed && o.kind == status.DeadNode && o.before == status.PodStarted && !move.IsReady(o.pod)
 	return isInDoubt && t.cfg.Clock.Since(o.hitAt) < soundAfter
@@ -147,7 +156,16 @@ func (t *Tracker) runsTwice(o outage, successors []*v1.Pod, evidence volume.Node
 	}
 
 	state, _ := t.stateOf(node)
-	outlivesGracePeriod := state.Phase() < nodestate.Overdue && t.cannotStop(o.pod)
+	responds := state.Phase() < nodestate.Overdue
+
+	// A kubelet that is just back has yet to report its pods. After a reboot, their containers only seem to run.
+	isJustBack := responds && t.cfg.Clock.Since(state.Since) < stopsWithin
+	ranTwiceInThisBoot := o.runsTwice && o.bootID == state.BootID
+	if isJustBack && !ranTwiceInThisBoot {
+		return false
+	}
+
+	outlivesGracePeriod := responds && t.cannotStop(o.pod)
 	mayRun := showsLife || outlivesGracePeriod
 	return mayRun && slices.ContainsFunc(o.pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running != nil })
 }

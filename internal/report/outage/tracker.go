@@ -135,6 +135,10 @@ type outage struct {
 	relapsed bool
 	// runsTwice is true if the pod may still write a volume on which Kubernetes has started its successor.
 	runsTwice bool
+	// bootID is the boot of the pod's node in which runsTwice was last true.
+	bootID string
+	// owned are the pods that belong to the pod or to its predecessor. They are deleted with their owner.
+	owned []*v1.Pod
 	// wantedAt is when the pod was last seen. It is zero if the pod had ended before the outage was found.
 	wantedAt time.Time
 	wait     status.Wait

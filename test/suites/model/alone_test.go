@@ -276,6 +276,10 @@ func TestNeverWorseThanKubernetesAlone(t *testing.T) {
 	logTotals(t, totals)
 }
 
+func TestOutageOutlastsTheOldStatusOfANodeThatRegistersAgain(t *testing.T) {
+	newHistory(26, 3).drawPairedHistory().compare(t)
+}
+
 func TestPodThatWorksStaysWhileItsDetachFails(t *testing.T) {
 	p := pairedHistory{protection: protection{detach: true}, incidents: []incident{
 		{"the storage's API fails", "n1", 30 * time.Second, 8 * time.Minute}, {"a partition", "n1", 30 * time.Second, 70 * time.Second},

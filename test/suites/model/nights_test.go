@@ -89,14 +89,20 @@ func TestOutageBehindAnotherWaitPagesInTime(t *testing.T) {
 
 // These have a hung attacher behind an open breaker, a successor that is hit again before its first report, a fence
 // that lands after its node has come back, a scale-up during a move, a restart behind a hung attacher, a successor on a
-// dead node, a scale-up during maintenance, and a power-off that cannot help a pod.
+// dead node, a scale-up during maintenance, a power-off that cannot help a pod, and a pod that ends with its owning pod.
 func TestAdviceHoldsWhereFaultsOverlap(t *testing.T) {
-	playNights(t, asDrawn, nightSeeds(44, 16, 747, 1083, 1226, 970003, 970024, 970053))
+	playNights(t, asDrawn, nightSeeds(44, 16, 747, 1083, 1226, 970003, 970024, 970053, 970243))
 }
 
-// These have a hung runtime, two Deployments on one claim, and three dead arrays whose trials cannot mount.
+// These have a hung runtime, two Deployments on one claim, three dead arrays whose trials cannot mount, and a second
+// writer that a reboot ends.
 func TestQuietOutagesPageInTime(t *testing.T) {
-	playNights(t, asDrawn, []nightSeed{{number: 15, quiet: true}, {number: 39, quiet: true}, {number: 24, quiet: true}, {number: 1053, quiet: true}, {number: 970167, quiet: true}})
+	seeds := nightSeeds(15, 39, 24, 1053, 970167, 970872)
+	for i := range seeds {
+		seeds[i].quiet = true
+	}
+
+	playNights(t, asDrawn, seeds)
 }
 
 func asDrawn(*setup) {}
