@@ -11,7 +11,9 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 // unknownOwnerFor is how long a pod counts as missing if its controller cannot be read, and so may have scaled down.
@@ -48,8 +50,14 @@ func (t *Tracker) seemsWanted(o outage) bool {
 	case slices.ContainsFunc(t.reader.ClaimsOf(o.pod), isDeleted):
 		return false
 	case !o.gone && o.pod.DeletionTimestamp != nil: // a scale-down is no disruption, but neither does it last
-		disrupted := kube.ConditionOf(o.pod, v1.DisruptionTarget).Status == v1.ConditionTrue
-		return disrupted || runsForEver(o.pod) && t.cannotStop(o.pod)
+		if kube.ConditionOf(o.pod, v1.DisruptionTarget).Status == v1.ConditionTrue {
+			return true
+		}
+
+		// A move that overrides a disruption budget deletes the pod without that condition.
+		isMoved := o.kind != status.Stuck && t.isHeld(o.pod.Spec.NodeName)
+		isKeptDown := isMoved || t.cannotStop(o.pod)
+		return runsForEver(o.pod) && isKeptDown
 	case !isService(o.pod):
 		return false
 	case !o.gone && runsForEver(o.pod):
@@ -60,6 +68,11 @@ func (t *Tracker) seemsWanted(o outage) bool {
 		return o.pod.Status.Phase == v1.PodFailed
 	}
 	return t.cfg.Clock.Since(o.wantedAt) < unknownOwnerFor
+}
+
+func (t *Tracker) isHeld(name string) bool {
+	node, err := t.nodes.Get(name)
+	return err == nil && hold.Of(node, t.cfg.Drivers.Name()).Tainted
 }
 
 // isService reports whether a pod has a controller that keeps it running.

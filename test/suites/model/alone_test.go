@@ -280,6 +280,10 @@ func TestOutageOutlastsTheOldStatusOfANodeThatRegistersAgain(t *testing.T) {
 	newHistory(26, 3).drawPairedHistory().compare(t)
 }
 
+func TestOutageLastsWhileAMoveStopsThePodOfAnUnknownController(t *testing.T) {
+	newHistory(980069, 3).drawPairedHistory().compare(t)
+}
+
 func TestPodThatWorksStaysWhileItsDetachFails(t *testing.T) {
 	p := pairedHistory{protection: protection{detach: true}, incidents: []incident{
 		{"the storage's API fails", "n1", 30 * time.Second, 8 * time.Minute}, {"a partition", "n1", 30 * time.Second, 70 * time.Second},

@@ -30,7 +30,7 @@ type obstacle struct {
 
 // obstaclesOf returns the obstacles of a workload that is down.
 func (w *world) obstaclesOf(template *v1.Pod) []obstacle {
-	found := slices.Concat(w.obstaclesOfDetach(template.Name), w.obstaclesOfStorage(template.Name))
+	found := slices.Concat(w.obstaclesOfDetach(template), w.obstaclesOfStorage(template.Name))
 	for _, m := range w.deadMachinesOf(template.Name) {
 		found = append(found, w.obstaclesOfDeadNode(template, m)...)
 	}
@@ -54,9 +54,10 @@ func (w *world) obstaclesOf(template *v1.Pod) []obstacle {
 	return found
 }
 
-func (w *world) obstaclesOfDetach(workload string) []obstacle {
-	switch attachment := w.attachments[workload]; {
+func (w *world) obstaclesOfDetach(template *v1.Pod) []obstacle {
+	switch attachment := w.attachments[template.Name]; {
 	case !w.detachFence, attachment == nil, attachment.DeletionTimestamp == nil:
+	case w.hasOldEphemeralVolume(template): // A real successor gets a new volume, and waits for no detach.
 	case w.attacher.down:
 		return []obstacle{{"hungAttacher", hangsAfter}}
 	case w.attacher.fails && attachment.Status.DetachError != nil:
