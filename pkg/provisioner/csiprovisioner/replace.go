@@ -28,11 +28,11 @@ func (p *Provisioner) reportLeft(ctx context.Context, in *intent, why string) {
 	unbound.ReportLeft(klog.FromContext(ctx).WithValues("node", in.SelectedNode), p.cfg.Recorder, claim, in.Request.Name, why)
 }
 
-// isSame reports whether a rebuilt intent requests the same volume. With the same class and
-// selected node, other nodes that were added or removed do not count.
+// isSame reports whether a rebuilt intent requests the same volume. While the driver may still be
+// working on the request, other nodes that were added or removed do not count.
 func (in *intent) isSame(now *intent) bool {
 	asked, wanted := in.Request, now.Request
-	if in.class == now.class && in.SelectedNode == now.SelectedNode {
+	if !in.answered && in.class == now.class && in.SelectedNode == now.SelectedNode {
 		wanted = proto.CloneOf(wanted)
 		wanted.AccessibilityRequirements = asked.GetAccessibilityRequirements()
 	}

@@ -173,6 +173,30 @@ func TestUnansweredRequestOutlastsItsNode(t *testing.T) {
 	})
 }
 
+func TestRequestOffersThePresentNodesOnceTheDriverHasAnswered(t *testing.T) {
+	onlyIn := func(zone string) *csi.TopologyRequirement {
+		return &csi.TopologyRequirement{Requisite: []*csi.Topology{{Segments: map[string]string{"zone": zone}}}}
+	}
+
+	for code, want := range map[codes.Code]string{codes.Internal: "new", codes.Unknown: "new", codes.DeadlineExceeded: "old", codes.Aborted: "old"} {
+		f := newFixture(t, nil)
+		f.caps.Topology = true
+		f.driver.failWith(answered(code))
+		o := options(claim(), class(nil))
+
+		for _, zone := range []string{"old", "new"} {
+			f.topology.answer = onlyIn(zone)
+			if _, _, err := f.provision(o); err == nil {
+				t.Fatalf("%v is no error", code)
+			}
+		}
+
+		if got := f.driver.created[1].GetAccessibilityRequirements().GetRequisite()[0].GetSegments()["zone"]; got != want {
+			t.Errorf("after %v, the request offers the %s zone, want the %s one", code, got, want)
+		}
+	}
+}
+
 func TestNoCallWithoutASelectedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := onTwoNodes(t)
