@@ -47,6 +47,7 @@ func TestPublishRepliesOnTheWire(t *testing.T) {
 		{"invalid UTF-8", returns(csiclienttest.Raw(invalid), nil), codes.Internal, volume.OutcomeUncertain, "UTF-8"},
 		{"oversize", returns(csiclienttest.Raw(make([]byte, 5000)), nil), codes.ResourceExhausted, volume.OutcomeUncertain, "receive limit of 4096 bytes; raise --csi-max-receive-bytes"},
 		{"server's own limit", fails(codes.ResourceExhausted, "grpc: received message larger than max (9 vs. 8)"), codes.ResourceExhausted, volume.OutcomeUncertain, "9 vs. 8"},
+		{"the driver's own deadline", fails(codes.DeadlineExceeded, "the replica is rebuilding"), codes.DeadlineExceeded, volume.OutcomeUncertain, "the replica is rebuilding"},
 		{"hang", hang, codes.DeadlineExceeded, volume.OutcomeUncertain, "no answer within 200ms"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/component-base/metrics"
 	"k8s.io/klog/v2"
@@ -29,6 +30,8 @@ const (
 // dialect is one way of asking a driver for the health of volumes.
 type dialect struct {
 	name string
+	// lists is true if one list covers all volumes.
+	lists bool
 	// abnormalOnly is volume.Sweep.AbnormalOnly.
 	abnormalOnly bool
 	// read fills the collection; an error leaves it incomplete.
@@ -40,15 +43,15 @@ type dialect struct {
 func (c Capabilities) dialect() dialect {
 	switch {
 	case c.Has(csi.ControllerServiceCapability_RPC_LIST_VOLUME_HEALTH):
-		return dialect{DialectV113, true, listHealth}
+		return dialect{name: DialectV113, lists: true, abnormalOnly: true, read: listHealth}
 	case c.Has(csi.ControllerServiceCapability_RPC_GET_VOLUME_HEALTH):
-		return dialect{DialectV113, false, getHealth}
+		return dialect{name: DialectV113, read: getHealth}
 	case c.Has(VolumeCondition) && c.Has(csi.ControllerServiceCapability_RPC_LIST_VOLUMES):
-		return dialect{DialectLegacy, false, listConditions}
+		return dialect{name: DialectLegacy, lists: true, read: listConditions}
 	case c.Has(VolumeCondition) && c.Has(csi.ControllerServiceCapability_RPC_GET_VOLUME):
-		return dialect{DialectLegacy, false, getConditions}
+		return dialect{name: DialectLegacy, read: getConditions}
 	default:
-		return dialect{DialectNone, false, func(context.Context, *Client, *session, []volume.Handle, *collection) error {
+		return dialect{name: DialectNone, read: func(context.Context, *Client, *session, []volume.Handle, *collection) error {
 			return ErrNoHealth
 		}}
 	}
@@ -57,12 +60,15 @@ func (c Capabilities) dialect() dialect {
 // HealthDialect names the dialect that the driver supports.
 func (c *Client) HealthDialect() string { return c.Capabilities().dialect().name }
 
+// ListsHealth reports whether a sweep is one list. Otherwise it is a call for each volume.
+func (c *Client) ListsHealth() bool { return c.Capabilities().dialect().lists }
+
 // Sweep queries the health of the given volumes once. If the driver can list, no handles means all
 // listed volumes.
 //
 // Each page has its own deadline, and an endless list is cut off. A volume without a usable reply
-// has no reading, and makes the sweep incomplete unless the driver does not know it. Sweep returns an
-// error only if it has no readings; otherwise it logs the error.
+// has no reading, and makes the sweep incomplete. One that the driver is asked for and does not know is
+// inaccessible. Sweep returns an error only if it has no readings; otherwise it logs the error.
 func (c *Client) Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {
 	s, err := c.acquire("Sweep")
 	if err != nil {
@@ -85,6 +91,39 @@ func (c *Client) Sweep(ctx context.Context, handles []volume.Handle) (volume.Swe
 	}
 	klog.FromContext(ctx).Error(err, "Health sweep is incomplete", "readings", len(sweep.Readings), "skipped", sweep.Skipped)
 	return sweep, nil
+}
+
+// notFound is the condition of a volume that the driver does not know. No node can use it, so no pod is moved for it.
+var notFound = volume.Condition{
+	Kind: volume.Inaccessible, Reason: "VolumeNotFound",
+	Message: "the driver does not know the volume (NOT_FOUND); it may have been deleted at the storage system",
+}
+
+// healthCall names a call for volume health, and the capability that announces it.
+type healthCall struct{ capability, method string }
+
+// askEach calls ask for each volume, and adds a reading for those that the driver does not know.
+func (c *Client) askEach(ctx context.Context, call healthCall, handles []volume.Handle, into *collection, ask func(context.Context, volume.Handle) error) error {
+	query := func(ctx context.Context, h volume.Handle) error {
+		started := c.cfg.Clock.Now()
+		err := ask(ctx, h)
+		c.metrics.probe(call.method, c.cfg.Clock.Since(started), err)
+
+		if hasCode(err, codes.NotFound) {
+			into.add(string(h), started, []volume.Condition{notFound})
+		}
+		return err
+	}
+	return c.forEachVolume(ctx, handles, query, func(err error) error { return dialectProblem(call.capability, call.method, err) })
+}
+
+// askForList reads all pages of a list into the collection.
+func (c *Client) askForList(ctx context.Context, s *session, call healthCall, get pageFunc, into *collection) error {
+	started := c.cfg.Clock.Now()
+	err := c.listPages(ctx, s, call.method, get, into.reset)
+	c.metrics.probe(call.method, c.cfg.Clock.Since(started), err)
+
+	return explainUnimplemented(err, call.capability, call.method)
 }
 
 // dialectProblem is the error for a call that is advertised but not implemented.

@@ -38,7 +38,7 @@ func listConditions(ctx context.Context, c *Client, s *session, _ []volume.Handl
 		}
 		return resp.GetNextToken(), ids, nil
 	}
-	return explainUnimplemented(c.listPages(ctx, s, "ListVolumes", get, into.reset), "LIST_VOLUMES", "ListVolumes")
+	return c.askForList(ctx, s, healthCall{"LIST_VOLUMES", "ListVolumes"}, get, into)
 }
 
 func (c *Client) addListedCondition(entry *csi.ListVolumesResponse_Entry, started time.Time, into *collection) {
@@ -81,9 +81,7 @@ func getConditions(ctx context.Context, c *Client, s *session, handles []volume.
 		into.add(string(h), started, conditions)
 		return nil
 	}
-	return c.forEachVolume(ctx, handles, query, func(err error) error {
-		return dialectProblem("GET_VOLUME", "ControllerGetVolume", err)
-	})
+	return c.askEach(ctx, healthCall{"GET_VOLUME", "ControllerGetVolume"}, handles, into, query)
 }
 
 // legacyConditions decodes the VolumeCondition in the unknown fields of a status. The result is empty

@@ -27,30 +27,17 @@ func listHealth(ctx context.Context, c *Client, s *session, _ []volume.Handle, i
 		}
 		return resp.GetNextToken(), ids, nil
 	}
-	return explainUnimplemented(c.listPages(ctx, s, "ControllerListVolumeHealth", get, into.reset), "LIST_VOLUME_HEALTH", "ControllerListVolumeHealth")
+	return c.askForList(ctx, s, healthCall{"LIST_VOLUME_HEALTH", "ControllerListVolumeHealth"}, get, into)
 }
 
-// getHealth reads ControllerGetVolumeHealth, volume by volume. A volume that the
-// driver does not know has no reading.
+// getHealth reads ControllerGetVolumeHealth, volume by volume.
 func getHealth(ctx context.Context, c *Client, s *session, handles []volume.Handle, into *collection) error {
-	return c.forEachVolume(ctx, handles, func(ctx context.Context, h volume.Handle) error {
-		return c.getVolumeHealth(ctx, s, h, into)
-	}, getHealthUnimplemented)
-}
-
-func getHealthUnimplemented(err error) error {
-	return dialectProblem("GET_VOLUME_HEALTH", "ControllerGetVolumeHealth", err)
-}
-
-// notFound is the condition of a volume that the driver does not know. No node can
-// use it.
-var notFound = volume.Condition{
-	Kind: volume.Inaccessible, Reason: "VolumeNotFound",
-	Message: "the driver does not know the volume (NOT_FOUND); it may have been deleted at the storage system",
+	ask := func(ctx context.Context, h volume.Handle) error { return c.getVolumeHealth(ctx, s, h, into) }
+	return c.askEach(ctx, healthCall{"GET_VOLUME_HEALTH", "ControllerGetVolumeHealth"}, handles, into, ask)
 }
 
 // VolumeHealth queries single volumes with ControllerGetVolumeHealth. It is for unhealthy volumes that
-// have vanished from the driver's list. Unlike Sweep, it reports an unknown volume as inaccessible. The
+// have vanished from the driver's list. It reports an unknown volume as inaccessible. The
 // result is complete if every volume has a reading. volume.ErrNoHealth means that the driver lacks the
 // call.
 func (c *Client) VolumeHealth(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {
@@ -63,14 +50,7 @@ func (c *Client) VolumeHealth(ctx context.Context, handles []volume.Handle) (vol
 		return volume.Sweep{}, volume.ErrNoHealth
 	}
 	into := newCollection(handles, c.metrics.skipped)
-	err = c.forEachVolume(ctx, handles, func(ctx context.Context, h volume.Handle) error {
-		started := c.cfg.Clock.Now()
-		err := c.getVolumeHealth(ctx, s, h, into)
-		if hasCode(err, codes.NotFound) {
-			into.add(string(h), started, []volume.Condition{notFound})
-		}
-		return err
-	}, getHealthUnimplemented)
+	err = getHealth(ctx, c, s, handles, into)
 	sweep := into.result()
 	sweep.Complete = err == nil
 	if hasCode(err, codes.Unimplemented) {

@@ -48,7 +48,11 @@ func (c *Client) intercept(ctx context.Context, fullMethod string, req, reply an
 	call := call{method: fullMethod, req: req, reply: reply, took: took}
 	if err != nil {
 		call.err = c.callError(fullMethod, req, err, sent.Load())
-		if call.err.Code == codes.DeadlineExceeded && ctx.Err() == nil {
+
+		// Before the deadline, that code is the driver's own answer, and its text has the cause.
+		deadline, _ := callCtx.Deadline()
+		hasExpired := !time.Now().Before(deadline)
+		if call.err.Code == codes.DeadlineExceeded && hasExpired && ctx.Err() == nil {
 			call.err.Message = fmt.Sprintf("no answer within %s", timeout)
 		}
 	}

@@ -163,7 +163,7 @@ func (t *callTally) record(err error, unsupported func(error) error) {
 	call, isCall := errors.AsType[*CallError](err)
 	notFound := isCall && call.Code == codes.NotFound
 	if err == nil || notFound {
-		// An unknown volume has no reading, but does not make the sweep incomplete.
+		// That the driver does not know a volume is an answer too.
 		t.inRow = 0
 		return
 	}
