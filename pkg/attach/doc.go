@@ -14,8 +14,8 @@
 //  3. reconcile.go asks lock.go for the next step. The pure function Decide in transition.go chooses it.
 //  4. publish.go builds the request (request.go), protects the PersistentVolume (pv.go), writes the
 //     intent (patch.go), calls the driver, and commits (status.go).
-//  5. After the deletion, unpublish.go calls the driver and removes the finalizer. It may first have to
-//     wait for abandoned calls (late.go) or for an unmount (manualdetach.go).
+//  5. After the deletion, unpublish.go calls the driver, with the reason from reason.go, and removes the finalizer.
+//     It may first have to wait for abandoned calls (late.go) or for an unmount (manualdetach.go).
 //
 // Outside that path, fence.go unpublishes for a failover, compare.go and orphans.go check the ledger
 // against the driver's list, foreign.go detects a second attacher, and drain.go shuts down.

@@ -57,6 +57,7 @@ type fakeDriver struct {
 	// migrated is each call's metric label.
 	migrated   []bool
 	requests   []*csi.ControllerPublishVolumeRequest
+	reasons    []csi.ControllerUnpublishVolumeRequest_Reason
 	violations []string
 	behave     func(method, handle, nodeID string) behaviour
 	lists      int
@@ -92,6 +93,10 @@ func (d *fakeDriver) ControllerPublish(ctx context.Context, req *csi.ControllerP
 }
 
 func (d *fakeDriver) ControllerUnpublish(ctx context.Context, req *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
+	d.mu.Lock()
+	d.reasons = append(d.reasons, req.Reason)
+	d.mu.Unlock()
+
 	if err := d.call(ctx, "unpublish", req.VolumeId, req.NodeId, req.Secrets); err != nil {
 		return nil, err
 	}

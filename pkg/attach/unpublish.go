@@ -26,7 +26,7 @@ func (c *Controller) unpublish(ctx context.Context, lock *keyLock) error {
 	if nodeID == "" {
 		return fmt.Errorf("volume on node %s: %w", s.key.Node, errNoNodeID)
 	}
-	req := &csi.ControllerUnpublishVolumeRequest{VolumeId: string(s.key.Handle), NodeId: nodeID}
+	req := &csi.ControllerUnpublishVolumeRequest{VolumeId: string(s.key.Handle), NodeId: nodeID, Reason: c.reasonToUnpublish(ctx, s, nodeID)}
 	if err := c.unpublishSecrets(ctx, s.key, req); err != nil {
 		return err
 	}
