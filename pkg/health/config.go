@@ -77,6 +77,8 @@ type Config struct {
 	// Interval is the time between the starts of two sweeps; up to a tenth is
 	// added at random.
 	Interval time.Duration
+	// QuietInterval, if longer, replaces Interval for the driver while none of its reports awaits confirmation.
+	QuietInterval time.Duration
 	// Confirmations is how many consecutive answers of a polled source confirm
 	// a verdict.
 	Confirmations int

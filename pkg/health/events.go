@@ -52,8 +52,8 @@ type reportedState struct {
 }
 
 // restore records that the previous leader has reported a status.
-func (r *eventReporter) restore(s Status) {
-	r.reported.Changed(s.Key, reportedState{state: s.State, reason: s.Reason, confirmed: true})
+func (r *eventReporter) restore(s Status, now time.Time) {
+	r.reported.Due(s.Key, reportedState{state: s.State, reason: s.Reason, confirmed: true}, now)
 }
 
 // eventFor returns the event for a transition, if any. An adverse state is reported once it is
@@ -75,7 +75,7 @@ func (r *eventReporter) eventFor(change transition, at time.Time) (claimEvent, b
 	if reportedAsConfirmed && !s.Confirmed {
 		return claimEvent{}, false
 	}
-	if !r.reported.Changed(s.Key, reportedState{state: s.State, reason: s.Reason, confirmed: s.Confirmed, waiting: s.Waiting}) {
+	if !r.reported.Due(s.Key, reportedState{state: s.State, reason: s.Reason, confirmed: s.Confirmed, waiting: s.Waiting}, at) {
 		return claimEvent{}, false
 	}
 	return claimEvent{v1.EventTypeWarning, EventAbnormal, describeStatus(s) + advice(s, r.notReady(s.Key.Handle))}, true
@@ -190,14 +190,33 @@ func (m *Monitor) report(ctx context.Context, change transition) {
 			"confirmed", to.Confirmed, "waitingFor", to.Waiting, "suspect", to.Suspect(), "source", to.Source,
 			"reason", to.Reason, "message", text.Prefix(to.Message, maxMessageBytes))
 	}
-	n, ok := m.eventReporter.eventFor(change, m.cfg.Clock.Now())
-	hasEvent := ok && m.cfg.Recorder != nil
-	if !hasEvent || m.hasSidecar(to.Key.Handle) {
+
+	if event, ok := m.eventReporter.eventFor(change, m.cfg.Clock.Now()); ok {
+		m.recordOnClaims(to.Key.Handle, event)
+	}
+}
+
+// repeatEvents records the event of each lasting failure again, before the API server drops the last one.
+func (m *Monitor) repeatEvents() {
+	for _, s := range m.Statuses() {
+		if _, wasReported := m.eventReporter.reported.Last(s.Key); !wasReported {
+			continue
+		}
+
+		if event, isDue := m.eventReporter.eventFor(transition{from: s, to: s}, m.cfg.Clock.Now()); isDue {
+			m.recordOnClaims(s.Key.Handle, event)
+		}
+	}
+}
+
+func (m *Monitor) recordOnClaims(handle volume.Handle, event claimEvent) {
+	if m.cfg.Recorder == nil || m.hasSidecar(handle) {
 		return
 	}
-	for _, pv := range m.volumes.of(to.Key.Handle) {
+
+	for _, pv := range m.volumes.of(handle) {
 		if claim := m.listers.claimOf(pv); claim != nil {
-			m.cfg.Recorder.Event(claim, n.eventType, n.reason, text.Prefix(n.message, maxMessageBytes))
+			m.cfg.Recorder.Event(claim, event.eventType, event.reason, text.Prefix(event.message, maxMessageBytes))
 		}
 	}
 }

@@ -3,6 +3,7 @@ package health
 import (
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
@@ -20,6 +21,17 @@ type monitorMetrics struct {
 	checks        *metrics.CounterVec
 	claimWrites   *metrics.CounterVec
 	panics        *metrics.Counter
+
+	// claimHealth has the name that KEP-1432 gives it. adverseClaims are its series, which the event loop owns.
+	claimHealth   *metrics.GaugeVec
+	adverseClaims sets.Set[adverseClaim]
+}
+
+// adverseClaim is a claim whose volume has a condition, by the controller plugin's report.
+type adverseClaim struct{ namespace, name, status string }
+
+func (c adverseClaim) labels() map[string]string {
+	return map[string]string{"namespace": c.namespace, "persistentvolumeclaim": c.name, "status": c.status}
 }
 
 func newMetrics(registry metrics.KubeRegistry) (*monitorMetrics, error) {
@@ -46,6 +58,8 @@ func newMetrics(registry metrics.KubeRegistry) (*monitorMetrics, error) {
 			"Writes of PersistentVolumeClaim.status.healthStatus, by result: written, unsupported, forbidden or failed.", "result"),
 		panics: set.Counter("ha_sidecar_health_panics_total",
 			"Panics caught while handling an object, a reply or a sweep."),
+		claimHealth: set.GaugeVec("csi_controller_volume_health_status",
+			"1 for each claim whose volume the controller plugin reports as Degraded, Inaccessible or DataLoss.", "namespace", "persistentvolumeclaim", "status"),
 	}
 	return m, set.Register(registry)
 }
@@ -71,6 +85,39 @@ func (m *Monitor) updateGauges(s *snapshot) {
 	for _, w := range []Waiting{WaitingForLease, WaitingForReport, WaitingForRead} {
 		m.metrics.waiting.WithLabelValues(string(w)).Set(float64(waiting[w]))
 	}
+
+	m.updateClaimHealth(s)
+}
+
+func (m *Monitor) updateClaimHealth(s *snapshot) {
+	adverse := sets.New[adverseClaim]()
+	for i := range s.statuses {
+		if status := &s.statuses[i]; status.Key.Everywhere() {
+			adverse.Insert(m.adverseClaimsOf(status)...)
+		}
+	}
+
+	for claim := range m.metrics.adverseClaims.Difference(adverse) {
+		m.metrics.claimHealth.Delete(claim.labels())
+	}
+	for claim := range adverse {
+		m.metrics.claimHealth.With(claim.labels()).Set(1)
+	}
+	m.metrics.adverseClaims = adverse
+}
+
+func (m *Monitor) adverseClaimsOf(status *Status) (adverse []adverseClaim) {
+	for _, pv := range m.volumes.of(status.Key.Handle) {
+		claim := m.listers.claimOf(pv)
+		if claim == nil {
+			continue
+		}
+
+		for _, condition := range apiConditions(status.Conditions) {
+			adverse = append(adverse, adverseClaim{claim.Namespace, claim.Name, string(condition.Status)})
+		}
+	}
+	return adverse
 }
 
 func (m *Monitor) recordSweep(sweep volume.Sweep, err error, start time.Time) {

@@ -69,6 +69,8 @@ type Monitor struct {
 	// Owned by sweep.
 	noHealth      bool // the last sweep returned volume.ErrNoHealth
 	failedSweeps  int  // in a row
+	sweptAt       time.Time
+	sweepErr      error
 	sweepReported events.Dedup[string, bool]
 
 	// silent has the nodes whose monitors have not written a report lately.
@@ -194,7 +196,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 	wg.Go(func() { m.loop(ctx) })
 	m.startProbes(ctx, &wg)
 	if m.cfg.Sweeper != nil {
-		wg.Go(func() { m.repeat(ctx, "ask the driver for the health of its volumes", nil, m.sweep) })
+		wg.Go(func() { m.repeat(ctx, "ask the driver for the health of its volumes", nil, m.sweepIfDue) })
 	}
 	wg.Go(func() { m.repeat(ctx, "check for failing mounts", m.fenceBegan, m.checkMounts) })
 	wg.Wait()
@@ -288,6 +290,7 @@ func (m *Monitor) loop(ctx context.Context) {
 				m.retryPanicked()
 				m.checkMonitors(m.cfg.Clock.Now())
 				m.checkStuck(m.cfg.Clock.Now())
+				m.repeatEvents()
 				m.updateGauges(m.current.Load()) // Volumes come and go without any change of health.
 			}
 		case <-timer.C():

@@ -25,7 +25,7 @@ func (m *Monitor) restore(ctx context.Context, now time.Time) {
 			continue
 		}
 		m.tracker.restoreConditions(key, conditionsOf(claim.Status.HealthStatus.HealthConditions), now)
-		m.eventReporter.restore(m.tracker.entries[key].status(key))
+		m.eventReporter.restore(m.tracker.entries[key].status(key), now)
 	}
 	m.restoreHolds(ctx, now)
 	m.restoreLostNodes(now)

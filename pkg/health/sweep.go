@@ -59,6 +59,19 @@ func (m *Monitor) repeat(ctx context.Context, what string, sooner <-chan struct{
 	}
 }
 
+// sweepIfDue spares the storage between two sweeps of Config.QuietInterval, unless a report has to be confirmed.
+func (m *Monitor) sweepIfDue(ctx context.Context) error {
+	awaitsConfirmation := slices.ContainsFunc(m.Statuses(), func(s Status) bool { return s.Source.Polled() && !s.Confirmed })
+	isEarly := !m.sweptAt.IsZero() && m.cfg.Clock.Since(m.sweptAt) < m.cfg.QuietInterval
+	if isEarly && !awaitsConfirmation {
+		return m.sweepErr // so that a lasting error is not logged as ended
+	}
+
+	m.sweptAt = m.cfg.Clock.Now()
+	m.sweepErr = m.sweep(ctx)
+	return m.sweepErr
+}
+
 // sweep queries the driver for its bound volumes, and sends the result to the event loop.
 func (m *Monitor) sweep(ctx context.Context) error {
 	// Most drivers report no health. Checking whether that has changed needs no list of volumes.

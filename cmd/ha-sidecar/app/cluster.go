@@ -19,7 +19,7 @@ import (
 const clusterLease = coverage.ClusterLease
 
 // driverFlags belong to controllers of ha-sidecar cluster, but mean nothing without a driver's socket.
-var driverFlags = []string{"health-confirmations", "legacy-abnormal", "leader-election"}
+var driverFlags = []string{"health-confirmations", "list-volumes-interval", "monitor-interval", "legacy-abnormal", "leader-election"}
 
 // ClusterOptions configure ha-sidecar cluster.
 type ClusterOptions struct {

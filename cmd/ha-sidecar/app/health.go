@@ -24,11 +24,16 @@ type HealthOptions struct {
 	SuspectFor     time.Duration
 	LegacyAbnormal string
 	LeaseGrace     time.Duration
+	// ListInterval and GetInterval are the least times between sweeps of a driver that lists the health of its volumes, and
+	// of one that is asked for each. Zero means Interval.
+	ListInterval, GetInterval time.Duration
 }
 
 func (o *Options) addHealthFlags(fs *pflag.FlagSet) {
 	h := &o.Health
 	fs.DurationVar(&h.Interval, "health-interval", h.Interval, "time between sweeps over the volumes and their failing mounts")
+	fs.DurationVar(&h.ListInterval, "list-volumes-interval", h.ListInterval, "least time between sweeps of a driver that lists volume health; 0: --health-interval")
+	fs.DurationVar(&h.GetInterval, "monitor-interval", h.GetInterval, "the same for a driver that is asked volume by volume")
 	fs.IntVar(&h.Confirmations, "health-confirmations", h.Confirmations, "consecutive sweeps that confirm a verdict")
 	fs.DurationVar(&h.ConfirmAfter, "health-confirm-after", h.ConfirmAfter, "age at which a kubelet's report is confirmed")
 	fs.DurationVar(&h.SuspectFor, "suspect-for", h.SuspectFor, "how long a node is held for a volume that failed there")
@@ -39,6 +44,8 @@ func (o *Options) addHealthFlags(fs *pflag.FlagSet) {
 func (o *Options) validateHealth(errs *flagErrors) {
 	h := o.Health
 	positive(errs, "health-interval", h.Interval)
+	errs.addIf(h.ListInterval < 0, "--list-volumes-interval=%v: must not be negative", h.ListInterval)
+	errs.addIf(h.GetInterval < 0, "--monitor-interval=%v: must not be negative", h.GetInterval)
 	positive(errs, "health-confirmations", h.Confirmations)
 	positive(errs, "health-confirm-after", h.ConfirmAfter)
 	positive(errs, "suspect-for", h.SuspectFor)
@@ -59,6 +66,10 @@ func buildHealth(_ context.Context, d deps, c *controllers) ([]task, error) {
 	}
 	if d.driver != nil {
 		cfg.Sweeper = d.driver
+		cfg.QuietInterval = h.GetInterval
+		if d.driver.ListsHealth() {
+			cfg.QuietInterval = h.ListInterval
+		}
 	}
 	monitor, err := health.New(cfg)
 	if err != nil {

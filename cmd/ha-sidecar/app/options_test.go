@@ -34,8 +34,8 @@ extra-modify-metadata=false failover-mode=observe failover-scope=all feature-gat
 groupsnapshot-name-uuid-length=-1 handle-volume-inuse-error=true health-confirm-after=10s health-confirmations=3 health-interval=30s hold-off=15s http-endpoint=
 immediate-topology=true kube-api-burst=0 kube-api-capacity-burst=0 kube-api-capacity-qps=0 kube-api-qps=0 kubeconfig= leader-election=true leader-election-labels=
 leader-election-lease-duration=15s leader-election-namespace= leader-election-renew-deadline=10s leader-election-retry-period=2s lease-grace=20s legacy-abnormal=report
-list-volumes-interval=1m0s maintenance-timeout=5m0s manual-detach-delay=0s master= max-entries=0 max-failing-nodes=20% max-grpc-log-length=-1 max-silent-nodes= metrics-address=
-metrics-path=/metrics modify-timeout=0s monitor-interval=1m0s moves-per-minute=120 node-deployment=false node-deployment-base-delay=20s
+list-volumes-interval=0s maintenance-timeout=5m0s manual-detach-delay=0s master= max-entries=0 max-failing-nodes=20% max-grpc-log-length=-1 max-silent-nodes= metrics-address=
+metrics-path=/metrics modify-timeout=0s monitor-interval=0s moves-per-minute=120 node-deployment=false node-deployment-base-delay=20s
 node-deployment-immediate-binding=true node-deployment-max-delay=1m0s node-failure=notready node-list-add-interval=1m0s nodecontroller-eviction-timeout=5m0s
 nodecontroller-nodes=[] override-eviction-webhooks=false override-pdb=false prevent-volume-mode-conversion=true provisioner-default-fstype=
 provisioner-retry-interval-max=0s provisioner-retry-interval-start=0s provisioner-timeout=0s provisioner-worker-threads=0 reconcile-sync=1m0s reconnect-timeout=1m0s require-proof=false resize-timeout=0s

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 
@@ -126,11 +127,14 @@ func (d deps) checkSettings(c *controllers) (problems []status.Problem) {
 	problems = append(problems, d.checkProbe(c)...)
 	problems = append(problems, c.features.Problems()...)
 	problems = append(problems, c.fenceProblems()...)
-	if timeout := d.opts.longestTimeout(); d.driver != nil && timeout > d.opts.DrainTimeout {
+
+	// A vendor's pod stops its driver together with the sidecars, so a longer drain would not help there.
+	canDrain := d.driver != nil && os.Getenv(envInjected) == ""
+	if timeout := d.opts.longestTimeout(); canDrain && timeout > d.opts.DrainTimeout {
 		problems = append(problems, status.Problem{
 			Code: status.TimeoutExceedsDrain, Warning: true,
 			Message: fmt.Sprintf("a call to the driver may take %v, but a stop waits only %v for it; the next leader then has to wait for the leases and for the call", timeout, d.opts.DrainTimeout),
-			Remedy:  "raise --drain-timeout (by --arg of inject, or sidecar.extraArgs in the chart), and the pod's terminationGracePeriodSeconds to 10s more; or lower that timeout",
+			Remedy:  "raise --drain-timeout (sidecar.extraArgs in the chart), and the pod's terminationGracePeriodSeconds to 10s more; or lower that timeout",
 		})
 	}
 	return problems

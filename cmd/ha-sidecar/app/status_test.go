@@ -118,6 +118,11 @@ func TestProblemsOfASidecarsFlags(t *testing.T) {
 	}
 }
 
+func TestVendorsTimeoutIsNoProblemOfAnInjectedSidecar(t *testing.T) {
+	t.Setenv(envInjected, "csi.example.com")
+	sidecarReporter(t, "--failover-mode=enforce", "--attacher-timeout=6m").wantProblems(t, "")
+}
+
 func TestProblemsOfTheClustersFlags(t *testing.T) {
 	config := writeFile(t, "devices:\n- {node: n2, agent: "+writeFile(t, "#!/bin/sh\nexit 1")+"}")
 	for flag, want := range map[string][]string{

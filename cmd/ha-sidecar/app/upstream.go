@@ -27,10 +27,11 @@ var upstreamGates = []string{
 	"Topology", gateAttributesClass, gateCrossNamespace, "AnnotateFsResize", "RecoverVolumeExpansionFailure", gateGroupSnapshot,
 }
 
-// healthMonitorIntervals are flags of external-health-monitor-controller.
-var healthMonitorIntervals = []string{
-	"monitor-interval", "list-volumes-interval", "volume-list-add-interval", "node-list-add-interval",
-}
+// healthMonitorIntervals are flags of external-health-monitor-controller for work that informers do here.
+var healthMonitorIntervals = []string{"volume-list-add-interval", "node-list-add-interval"}
+
+// envInjected is set if ha-sidecar has taken the place of the upstream sidecars in a vendor's pod.
+const envInjected = "INJECTED_FOR_DRIVER"
 
 const (
 	gateAttributesClass = "VolumeAttributesClass"
@@ -65,7 +66,7 @@ func (o *Options) addUpstreamFlags(fs *pflag.FlagSet) {
 	}
 	for _, flag := range healthMonitorIntervals {
 		fs.Duration(flag, time.Minute, "poll interval of external-health-monitor-controller")
-		deprecated[flag] = "it has no effect; use --health-interval"
+		deprecated[flag] = "it has no effect: volumes and nodes are watched"
 	}
 	for flag, instead := range deprecated {
 		if err := fs.MarkDeprecated(flag, instead); err != nil {
