@@ -84,7 +84,7 @@ health:
 # Finds volumes that fail on a node, with any driver: see docs/setup/node-monitor.md.
 nodeMonitor:
   # -- Run "ha-sidecar node-monitor" on the nodes, with the permissions that it needs. null: only with
-  # cluster.enabled.
+  # cluster.enabled, and for an injected sidecar that can move pods.
   enabled: null
   # -- false: include the template ha-sidecar.nodeMonitorContainer in the DaemonSet of the driver's node
   # plugin instead.
@@ -161,6 +161,8 @@ serviceAccount:
   create: true
   # -- Empty: the release's name. Required with create=false.
   name: ""
+  # -- Whether the driver itself may write Kubernetes objects with an existing account. inject finds that out.
+  driverWrites: true
   # -- Such as {eks.amazonaws.com/role-arn: ARN}, which gives the AWS agent its role.
   annotations: {}
 
@@ -170,19 +172,27 @@ rbac:
   # PersistentVolumes name. ["*"] is every namespace.
   secretNamespaces: []
   # -- Whether observe mode may evict and delete pods and VolumeAttachments, to finish a move that enforce
-  # has begun. null: while helm upgrade finds such a move or a pod that enforces, and always with
-  # deployment.create=false. Set true to leave enforce with helm template or Argo CD, which find nothing.
+  # has begun. null: while helm upgrade finds such a move or a pod that enforces, and always for
+  # ha-sidecar.container. Set true to leave enforce with helm template or Argo CD, which find nothing.
   finishMoves: null
   # -- Limit the ServiceAccount to ha-sidecar's own keys on Nodes and its own ConfigMaps. Set false if the
-  # driver writes others with this account. null: only with serviceAccount.create.
+  # driver writes others with this account. null: on with serviceAccount.create, or without serviceAccount.driverWrites.
   admissionPolicy: null
 
 deployment:
   # -- false: create only the ServiceAccount and roles, and no Deployment or DaemonSet. For a parent
   # chart that includes the container in its own pod.
   create: true
-  # -- Set by "kubectl ha-sidecar inject", which writes the container. It only changes the notes.
+  # -- Set by "kubectl ha-sidecar inject", which writes the container. The roles then cover all controllers.
   injected: false
+  # With injected, Helm first runs ha-sidecar's image once, and fails if that does not work.
+  imageTest:
+    # -- Set false if the nodes can pull the image only once the driver's chart has created a Secret.
+    enabled: true
+    # -- How long the pull may take. Keep it below Helm's --timeout.
+    timeoutSeconds: 180
+    # -- The flags that the image must know. inject sets them.
+    args: []
   # -- The namespace of the pod that has the container. The chart refuses to be installed in another. Empty: any.
   namespace: ""
 

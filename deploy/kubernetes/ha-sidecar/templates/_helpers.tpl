@@ -1,10 +1,12 @@
 {{- define "ha-sidecar.fullname" -}}
+{{- /* The chart's name is its alias in a parent chart, such as haSidecar, which no object may have in its name. */ -}}
+{{- $chart := regexReplaceAll "([a-z0-9])([A-Z])" .Chart.Name "${1}-${2}" | lower | replace "_" "-" -}}
 {{- if .Values.fullnameOverride -}}
 {{- .Values.fullnameOverride -}}
-{{- else if contains .Chart.Name .Release.Name -}}
+{{- else if contains $chart .Release.Name -}}
 {{- .Release.Name | trunc 52 | trimSuffix "-" -}}
 {{- else -}}
-{{- printf "%s-%s" .Release.Name .Chart.Name | trunc 52 | trimSuffix "-" -}}
+{{- printf "%s-%s" .Release.Name $chart | trunc 52 | trimSuffix "-" -}}
 {{- end -}}
 {{- end -}}
 
@@ -149,6 +151,21 @@ neither the resizer nor the snapshotter: an upgrade would wait for the leases of
 {{- end -}}
 {{- end -}}
 
+{{/* "true" if the roles and policies must allow the controller .name. The next version of a driver may have another
+sidecar, which an injected ha-sidecar then replaces although this release has not changed. */}}
+{{- define "ha-sidecar.mayRun" -}}
+{{- if not .root.Values.deployment.injected -}}
+{{- include "ha-sidecar.runs" . -}}
+{{- else if or (has .name (list "provisioner" "snapshotter")) (not .root.Values.provisioner.nodeDeployment.enabled) -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{/* "true" if the roles and policies must allow CSIStorageCapacity objects, by the same rule. */}}
+{{- define "ha-sidecar.mayPublishCapacity" -}}
+{{- if or .Values.provisioner.capacity .Values.deployment.injected }}true{{ end -}}
+{{- end -}}
+
 {{/* The driver's socket, where its volume is mounted at /run/csi. */}}
 {{- define "ha-sidecar.socket" -}}
 /run/csi/{{ .Values.driver.socketName }}
@@ -201,6 +218,8 @@ would not start the container. */}}
 {{- $cluster := include "ha-sidecar.cluster" . -}}
 {{- $image := .Values.sidecar.image -}}
 {{- if $cluster }}{{ $image = include "ha-sidecar.clusterImage" . | fromYaml }}{{ end -}}
+{{- /* A vendor's Service may select the driver's own port by the name http. */ -}}
+{{- $port := ternary "ha-sidecar" "http" (hasKey . "fromParent") -}}
 name: ha-sidecar
 image: {{ include "ha-sidecar.image" (dict "image" $image "tag" .Chart.AppVersion "name" "sidecar.image") }}
 imagePullPolicy: {{ $image.pullPolicy }}
@@ -227,21 +246,28 @@ env:
   - name: POD_IP
     valueFrom: {fieldRef: {fieldPath: status.podIP}}
   {{- end }}
+  {{- if hasKey . "fromParent" }}
+  - {name: INJECTED_FOR_DRIVER, value: {{ quote .Values.driver.name }}}
+  {{- end }}
   {{- with .Values.sidecar.env }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
 ports:
-  - {name: http, containerPort: {{ .Values.sidecar.httpPort }}}
+  - {name: {{ $port }}, containerPort: {{ .Values.sidecar.httpPort }}}
 livenessProbe:
-  httpGet: {path: /livez, port: http}
+  httpGet: {path: /livez, port: {{ $port }}}
 readinessProbe:
-  httpGet: {path: /readyz, port: http}
+  httpGet: {path: /readyz, port: {{ $port }}}
 resources:
   {{- toYaml .Values.sidecar.resources | nindent 2 }}
 securityContext:
+  {{- if and (.fromParent).securityContext (kindIs "invalid" .Values.sidecar.runAsUser) }}
+  {{- include "ha-sidecar.securityContext" .fromParent.securityContext | nindent 2 }}
+  {{- else }}
   allowPrivilegeEscalation: false
   capabilities: {drop: [ALL]}
   readOnlyRootFilesystem: true
+  {{- end }}
   {{- if not (kindIs "invalid" .Values.sidecar.runAsUser) }}
   {{- include "ha-sidecar.securityContext" (dict "runAsUser" (int64 .Values.sidecar.runAsUser)) | nindent 2 }}
   {{- end }}
@@ -273,6 +299,9 @@ ha-sidecar would report the two as a conflict. */}}
 {{- define "ha-sidecar.sidecarArgs" -}}
 - --csi-address={{ include "ha-sidecar.socket" . }}
 - --controllers={{ join "," .Values.sidecar.controllers }}
+{{- /* A parent chart passes the settings of the upstream sidecars, to which our defaults must add nothing. */}}
+{{- $hasDefaults := not (hasKey . "fromParent") }}
+{{- if $hasDefaults }}
 {{- include "ha-sidecar.unlessOverridden" (list . "timeout" .Values.sidecar.timeout) }}
 {{- /* --timeout replaces the snapshotter's default, which is longer than the chart's. */}}
 {{- if include "ha-sidecar.runs" (dict "root" . "name" "snapshotter") }}
@@ -286,6 +315,7 @@ ha-sidecar would report the two as a conflict. */}}
 {{- include "ha-sidecar.unlessOverridden" (list . "worker-threads" (int64 .Values.sidecar.workerThreads)) }}
 - --provisioner-worker-threads={{ int64 .Values.provisioner.workerThreads }}
 {{- include "ha-sidecar.unlessOverridden" (list . "extra-create-metadata" .Values.provisioner.extraCreateMetadata) }}
+{{- end }}
 {{- if .Values.provisioner.capacity }}
 - --enable-capacity
 - --capacity-ownerref-level={{ include "ha-sidecar.capacityOwnerLevel" . }}
@@ -294,7 +324,9 @@ ha-sidecar would report the two as a conflict. */}}
 {{- if .Values.provisioner.nodeDeployment.enabled }}
 {{ include "ha-sidecar.nodeArgs" . }}
 {{- else }}
+{{- if $hasDefaults }}
 - --strict-topology={{ .Values.provisioner.strictTopology }}
+{{- end }}
 {{ include "ha-sidecar.leaderArgs" . }}
 {{- end }}
 {{- end -}}

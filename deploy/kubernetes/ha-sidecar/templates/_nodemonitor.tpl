@@ -1,7 +1,8 @@
 {{/* "true" if the node monitor runs. Without a driver to ask, nothing else finds a failed volume. */}}
 {{- define "ha-sidecar.nodeMonitorEnabled" -}}
 {{- if kindIs "invalid" (.Values.nodeMonitor).enabled -}}
-{{- include "ha-sidecar.cluster" . -}}
+{{- $movesPods := and (include "ha-sidecar.runs" (dict "root" . "name" "failover")) (include "ha-sidecar.runs" (dict "root" . "name" "attacher")) -}}
+{{- if or (include "ha-sidecar.cluster" .) (and .Values.deployment.injected $movesPods) }}true{{ end -}}
 {{- else if .Values.nodeMonitor.enabled -}}
 true
 {{- end -}}

@@ -1,7 +1,7 @@
 {{/* "true" if this release runs hacontroller, which moves pods and holds nodes. */}}
 {{- define "ha-sidecar.runsMover" -}}
-{{- if and (ne (include "ha-sidecar.mode" .) "off") (include "ha-sidecar.runs" (dict "root" . "name" "failover")) -}}
-{{- or (include "ha-sidecar.cluster" .) (include "ha-sidecar.runs" (dict "root" . "name" "attacher")) -}}
+{{- if and (ne (include "ha-sidecar.mode" .) "off") (include "ha-sidecar.mayRun" (dict "root" . "name" "failover")) -}}
+{{- or (include "ha-sidecar.cluster" .) (include "ha-sidecar.mayRun" (dict "root" . "name" "attacher")) -}}
 {{- end -}}
 {{- end -}}
 
@@ -17,7 +17,7 @@
 failover.mode is enforce
 {{- else if kindIs "bool" .Values.rbac.finishMoves -}}
 {{- if .Values.rbac.finishMoves }}rbac.finishMoves is true{{ end -}}
-{{- else if not .Values.deployment.create -}}
+{{- else if not (or .Values.deployment.create .Values.deployment.injected) -}}
 another chart may set --failover-mode=enforce
 {{- else -}}
 {{- include "ha-sidecar.enforcingPod" . | default (include "ha-sidecar.recordedMove" .) -}}
@@ -51,9 +51,10 @@ another chart may set --failover-mode=enforce
 {{- end -}}
 
 {{/* "true" if admission policies limit the ServiceAccount. An account that the chart did not create has
-users whose writes the chart does not know. */}}
+users whose writes the chart does not know, unless inject has found that the driver writes nothing. */}}
 {{- define "ha-sidecar.admissionPolicy" -}}
-{{- $wanted := ternary .Values.rbac.admissionPolicy .Values.serviceAccount.create (kindIs "bool" .Values.rbac.admissionPolicy) -}}
+{{- $byDefault := or .Values.serviceAccount.create (eq (toString .Values.serviceAccount.driverWrites) "false") -}}
+{{- $wanted := ternary .Values.rbac.admissionPolicy $byDefault (kindIs "bool" .Values.rbac.admissionPolicy) -}}
 {{- if and .Values.rbac.create $wanted }}true{{ end -}}
 {{- end -}}
 

@@ -4,6 +4,9 @@ read values.yaml, so only these defaults show which of them the user has set. */
 - remedy: this release runs no driver; keep the driver's own installation, and name drivers in cluster.drivers
   defaults:
     deployment.injected: false
+    deployment.imageTest.enabled: true
+    deployment.imageTest.timeoutSeconds: 180
+    deployment.imageTest.args: []
     driver.name: ""
     driver.image.repository: ""
     driver.image.tag: ""

@@ -11,6 +11,8 @@
   "HASidecarNodeProvisionerDown" (not $perNode)
   "HASidecarNotEnforcing" (not (include "ha-sidecar.runs" (dict "root" . "name" "failover")))
   "HASidecarNodesUnmonitored" (not (include "ha-sidecar.nodeMonitorEnabled" .)) }}
+{{- /* An upgrade of the driver can switch failover off behind this release. */ -}}
+{{- $mayLoseEnforce := and (not .Values.deployment.create) (eq (include "ha-sidecar.mode" .) "enforce") }}
 {{- $disabled := $values.disabled | default list }}
 {{- $names := list }}
 {{- $groups := list }}
@@ -18,6 +20,12 @@
 {{- $rules := list }}
 {{- range $rule := $group.rules }}
 {{- $names = append $names $rule.alert }}
+{{- if and (eq $rule.alert "HASidecarNotEnforcing") $mayLoseEnforce }}
+{{- $_ := set $rule "expr" (printf `absent(ha_sidecar_failover_info{job=%q, mode="enforce"})` $job) }}
+{{- $_ = set $rule "for" "10m" }}
+{{- $_ = set $rule.labels "severity" "warning" }}
+{{- $_ = set $rule.annotations "description" "The chart says enforce, but no replica enforces. The last upgrade of the driver probably lacked the post-renderer or its arguments." }}
+{{- end }}
 {{- $_ := merge $rule.labels (dict "namespace" $.Release.Namespace "job" $job "driver" (include "ha-sidecar.driverName" $)) }}
 {{- $_ = set $rule.annotations "runbook_url" (printf "%s#%s" $page (lower $rule.alert)) }}
 {{- if not (or (get $omitted $rule.alert) (has $rule.alert $disabled)) }}{{ $rules = append $rules $rule }}{{ end }}

@@ -1,4 +1,4 @@
-{{- $attacher := include "ha-sidecar.runs" (dict "root" . "name" "attacher") }}
+{{- $attacher := include "ha-sidecar.mayRun" (dict "root" . "name" "attacher") }}
 {{- $moves := include "ha-sidecar.mayRemovePods" . }}
 {{- if and (include "ha-sidecar.admissionPolicy" .) (or $attacher $moves) }}
 {{- $policy := dict "root" . "part" "attachments" "noun" "VolumeAttachment" "liftedBy" (list "storage.k8s.io" "volumeattachments" "") }}

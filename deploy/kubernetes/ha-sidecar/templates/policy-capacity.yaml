@@ -1,4 +1,4 @@
-{{- if and (include "ha-sidecar.admissionPolicy" .) .Values.provisioner.capacity (include "ha-sidecar.runs" (dict "root" . "name" "provisioner")) }}
+{{- if and (include "ha-sidecar.admissionPolicy" .) (include "ha-sidecar.mayPublishCapacity" .) (include "ha-sidecar.mayRun" (dict "root" . "name" "provisioner")) }}
 # Other drivers may publish their capacity in the same namespace.
 {{ include "ha-sidecar.policyHead" (dict "root" . "part" "capacity" "account" (include "ha-sidecar.serviceAccountName" .)) }}
   matchConstraints:

@@ -1,6 +1,6 @@
 {{- $resources := list }}
-{{- if include "ha-sidecar.runs" (dict "root" . "name" "provisioner") }}{{ $resources = append $resources "persistentvolumeclaims" }}{{ end }}
-{{- if or (include "ha-sidecar.runs" (dict "root" . "name" "health")) (include "ha-sidecar.runs" (dict "root" . "name" "resizer")) }}
+{{- if include "ha-sidecar.mayRun" (dict "root" . "name" "provisioner") }}{{ $resources = append $resources "persistentvolumeclaims" }}{{ end }}
+{{- if or (include "ha-sidecar.mayRun" (dict "root" . "name" "health")) (include "ha-sidecar.mayRun" (dict "root" . "name" "resizer")) }}
 {{- $resources = append $resources "persistentvolumeclaims/status" }}
 {{- end }}
 {{- if and (include "ha-sidecar.admissionPolicy" .) $resources (not (include "ha-sidecar.cluster" .)) }}

@@ -1,5 +1,5 @@
 {{- $mover := include "ha-sidecar.runsMover" . }}
-{{- $provisioner := include "ha-sidecar.runs" (dict "root" . "name" "provisioner") }}
+{{- $provisioner := include "ha-sidecar.mayRun" (dict "root" . "name" "provisioner") }}
 {{- $fence := or (include "ha-sidecar.cluster" .) (eq .Values.failover.fence "network") }}
 {{- if and (include "ha-sidecar.admissionPolicy" .) (or $provisioner (and $mover $fence)) }}
 {{- $driver := include "ha-sidecar.driverName" . | lower }}

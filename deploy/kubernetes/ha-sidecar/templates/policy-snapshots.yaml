@@ -1,14 +1,14 @@
 {{- if include "ha-sidecar.admissionPolicy" . }}
 {{- $group := "snapshot.storage.k8s.io" }}
 {{- $liftedBy := list $group "volumesnapshotcontents" "" }}
-{{- if include "ha-sidecar.runs" (dict "root" . "name" "provisioner") }}
+{{- if include "ha-sidecar.mayRun" (dict "root" . "name" "provisioner") }}
 ---
 # The provisioner only protects a snapshot while a volume is created from it.
 {{ include "ha-sidecar.fieldPolicy" (dict "root" . "part" "snapshots" "noun" "VolumeSnapshot" "liftedBy" $liftedBy
   "rules" (list (dict "apiGroups" (list $group) "operations" (list "UPDATE") "resources" (list "volumesnapshots")))
   "finalizers" (list `provisioner\.storage\.kubernetes\.io/volumesnapshot-as-source-protection`)) }}
 {{- end }}
-{{- if include "ha-sidecar.runs" (dict "root" . "name" "snapshotter") }}
+{{- if include "ha-sidecar.mayRun" (dict "root" . "name" "snapshotter") }}
 {{- $rules := list }}
 {{- range list "snapshot" "groupsnapshot" }}
 {{- $resources := list (printf "volume%scontents" .) (printf "volume%scontents/status" .) }}

@@ -1,7 +1,7 @@
-{{- $provisioner := include "ha-sidecar.runs" (dict "root" . "name" "provisioner") }}
-{{- $attacher := include "ha-sidecar.runs" (dict "root" . "name" "attacher") }}
-{{- $resizer := include "ha-sidecar.runs" (dict "root" . "name" "resizer") }}
-{{- $health := include "ha-sidecar.runs" (dict "root" . "name" "health") }}
+{{- $provisioner := include "ha-sidecar.mayRun" (dict "root" . "name" "provisioner") }}
+{{- $attacher := include "ha-sidecar.mayRun" (dict "root" . "name" "attacher") }}
+{{- $resizer := include "ha-sidecar.mayRun" (dict "root" . "name" "resizer") }}
+{{- $health := include "ha-sidecar.mayRun" (dict "root" . "name" "health") }}
 {{- if and (include "ha-sidecar.admissionPolicy" .) (or $provisioner $attacher $resizer $health) }}
 {{- $policy := dict "root" . "part" "volumes" "noun" "PersistentVolume" "liftedBy" (list "" "persistentvolumes" "") }}
 {{- $operations := list "UPDATE" }}

@@ -1,4 +1,4 @@
-{{- if and .Values.rbac.create (include "ha-sidecar.runs" (dict "root" . "name" "attacher")) }}
+{{- if and .Values.rbac.create (include "ha-sidecar.mayRun" (dict "root" . "name" "attacher")) }}
 # Attach and detach: finalizers and status, nothing created or deleted.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "attacher") }}
 rules:

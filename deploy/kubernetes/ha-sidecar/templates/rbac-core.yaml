@@ -19,19 +19,19 @@ rules:
     resources: [leases]
     resourceNames:
       - {{ include "ha-sidecar.leaseName" (printf "ha-sidecar-%s" $driver) }}
-      {{- if include "ha-sidecar.runs" (dict "root" . "name" "provisioner") }}
+      {{- if include "ha-sidecar.mayRun" (dict "root" . "name" "provisioner") }}
       - {{ include "ha-sidecar.leaseName" $driver }}
       {{- end }}
-      {{- if include "ha-sidecar.runs" (dict "root" . "name" "attacher") }}
+      {{- if include "ha-sidecar.mayRun" (dict "root" . "name" "attacher") }}
       - {{ include "ha-sidecar.leaseName" (printf "external-attacher-leader-%s" $driver) }}
       {{- end }}
-      {{- if and (include "ha-sidecar.runs" (dict "root" . "name" "health")) (not (include "ha-sidecar.cluster" .)) }}
+      {{- if and (include "ha-sidecar.mayRun" (dict "root" . "name" "health")) (not (include "ha-sidecar.cluster" .)) }}
       - {{ include "ha-sidecar.leaseName" (printf "external-health-monitor-leader-%s" $driver) }}
       {{- end }}
-      {{- if include "ha-sidecar.runs" (dict "root" . "name" "resizer") }}
+      {{- if include "ha-sidecar.mayRun" (dict "root" . "name" "resizer") }}
       - {{ include "ha-sidecar.leaseName" (printf "external-resizer-%s" $driver) }}
       {{- end }}
-      {{- if include "ha-sidecar.runs" (dict "root" . "name" "snapshotter") }}
+      {{- if include "ha-sidecar.mayRun" (dict "root" . "name" "snapshotter") }}
       - {{ include "ha-sidecar.leaseName" (printf "external-snapshotter-leader-%s" $driver) }}
       {{- end }}
     verbs: [get, update]

@@ -1,4 +1,4 @@
-{{- if and .Values.rbac.create (ne (include "ha-sidecar.mode" .) "off") (include "ha-sidecar.runs" (dict "root" . "name" "failover")) }}
+{{- if and .Values.rbac.create (ne (include "ha-sidecar.mode" .) "off") (include "ha-sidecar.mayRun" (dict "root" . "name" "failover")) }}
 {{- $verbs := ternary "list, watch" "get, list, watch" (ne (include "ha-sidecar.cluster" .) "") }}
 # Failover decisions: read-only.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "failover") }}

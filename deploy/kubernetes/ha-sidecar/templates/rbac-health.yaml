@@ -1,4 +1,4 @@
-{{- if and .Values.rbac.create (include "ha-sidecar.runs" (dict "root" . "name" "health")) }}
+{{- if and .Values.rbac.create (include "ha-sidecar.mayRun" (dict "root" . "name" "health")) }}
 {{- $cluster := include "ha-sidecar.cluster" . }}
 # Health: reads which pods use which volumes, the kubelets' reports and their heartbeats.
 {{- if not $cluster }} On claims it

@@ -1,4 +1,4 @@
-{{- if and .Values.rbac.create (include "ha-sidecar.runs" (dict "root" . "name" "provisioner")) }}
+{{- if and .Values.rbac.create (include "ha-sidecar.mayRun" (dict "root" . "name" "provisioner")) }}
 # Provision and delete. Claims are patched to select a node, to reschedule, and to protect the source of
 # a clone.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "provisioner") }}
@@ -21,7 +21,7 @@ rules:
   - apiGroups: [snapshot.storage.k8s.io]
     resources: [volumesnapshotcontents]
     verbs: [get]
-  {{- if regexMatch `CrossNamespaceVolumeDataSource\s*=\s*[tT1]` (join " " .Values.sidecar.extraArgs) }}
+  {{- if or .Values.deployment.injected (regexMatch `CrossNamespaceVolumeDataSource\s*=\s*[tT1]` (join " " .Values.sidecar.extraArgs)) }}
   - apiGroups: [gateway.networking.k8s.io]
     resources: [referencegrants]
     verbs: [list]
@@ -42,8 +42,8 @@ rules:
     verbs: [get, list, create, update]
 ---
 {{ include "ha-sidecar.roleBinding" (dict "root" . "part" "journal" "namespace" .Release.Namespace) }}
-{{- if .Values.provisioner.capacity }}
-{{- $level := include "ha-sidecar.capacityOwnerLevel" . | int }}
+{{- if include "ha-sidecar.mayPublishCapacity" . }}
+{{- $level := ternary 2 (include "ha-sidecar.capacityOwnerLevel" . | int) (eq (toString .Values.deployment.injected) "true") }}
 ---
 # CSIStorageCapacity objects and their owners.
 apiVersion: rbac.authorization.k8s.io/v1

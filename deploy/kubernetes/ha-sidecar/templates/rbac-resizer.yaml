@@ -1,4 +1,4 @@
-{{- if and .Values.rbac.create (include "ha-sidecar.runs" (dict "root" . "name" "resizer")) }}
+{{- if and .Values.rbac.create (include "ha-sidecar.mayRun" (dict "root" . "name" "resizer")) }}
 # Expand and modify volumes. Of a claim, only the status is written.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "resizer") }}
 rules:

@@ -1,7 +1,7 @@
-{{- $provisioner := include "ha-sidecar.runs" (dict "root" . "name" "provisioner") }}
-{{- $attacher := include "ha-sidecar.runs" (dict "root" . "name" "attacher") }}
-{{- $resizer := include "ha-sidecar.runs" (dict "root" . "name" "resizer") }}
-{{- $snapshotter := include "ha-sidecar.runs" (dict "root" . "name" "snapshotter") }}
+{{- $provisioner := include "ha-sidecar.mayRun" (dict "root" . "name" "provisioner") }}
+{{- $attacher := include "ha-sidecar.mayRun" (dict "root" . "name" "attacher") }}
+{{- $resizer := include "ha-sidecar.mayRun" (dict "root" . "name" "resizer") }}
+{{- $snapshotter := include "ha-sidecar.mayRun" (dict "root" . "name" "snapshotter") }}
 {{- if and .Values.rbac.create (or $provisioner $attacher $resizer $snapshotter) }}
 {{- if has "*" .Values.rbac.secretNamespaces }}
 # The secrets that StorageClasses and PersistentVolumes name.

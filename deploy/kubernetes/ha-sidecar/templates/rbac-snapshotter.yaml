@@ -1,4 +1,4 @@
-{{- if and .Values.rbac.create (include "ha-sidecar.runs" (dict "root" . "name" "snapshotter")) }}
+{{- if and .Values.rbac.create (include "ha-sidecar.mayRun" (dict "root" . "name" "snapshotter")) }}
 # Create and delete snapshots in the driver. snapshot-controller creates and deletes the objects.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "snapshotter") }}
 rules:

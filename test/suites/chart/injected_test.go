@@ -1,0 +1,126 @@
+//go:build integration
+
+package chart
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	gocmp "github.com/google/go-cmp/cmp"
+	batchv1 "k8s.io/api/batch/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
+)
+
+// injectedValues are like those that inject writes.
+func injectedValues(values ...string) []string {
+	return append([]string{
+		"deployment.create=false", "deployment.injected=true", "serviceAccount.create=false", "serviceAccount.name=csi-controller",
+		"driver.name=csi.example.com", "sidecar.image.repository=ha-sidecar",
+	}, values...)
+}
+
+func diskDriver(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile("../../../internal/cli/inject/testdata/chart.yaml")
+	must(t, err)
+	return string(text)
+}
+
+// renderWithValues renders the chart with files of values, of which a later one wins.
+func renderWithValues(t *testing.T, files ...string) string {
+	t.Helper()
+	args := []string{"template", "csi", path(t), "--namespace=storage"}
+	for _, text := range files {
+		file := filepath.Join(t.TempDir(), "values.yaml")
+		must(t, os.WriteFile(file, []byte(text), 0o600))
+		args = append(args, "--values="+file)
+	}
+
+	out, err := helm(t, args...)
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return out
+}
+
+func TestRolesOfAnInjectedSidecarDoNotDependOnItsControllers(t *testing.T) {
+	common := injectedValues("rbac.admissionPolicy=true", "nodeMonitor.enabled=false")
+	few := render(t, path(t), append(slices.Clone(common), "sidecar.controllers={provisioner}")...)
+	all := render(t, path(t), append(slices.Clone(common), allControllers, "provisioner.capacity=true")...)
+
+	if diff := gocmp.Diff(all, few); diff != "" {
+		t.Errorf("(-all controllers +one):\n%s", diff)
+	}
+	if !slices.Contains(granted(t, few), "volumesnapshotcontents/status.snapshot.storage.k8s.io: patch") {
+		t.Errorf("the snapshotter's rights are not in %q", granted(t, few))
+	}
+}
+
+// Helm's --reset-then-reuse-values puts the new values on top of the release's earlier ones.
+func TestNewValuesOfInjectKeepTheUsersAndReplaceItsOwn(t *testing.T) {
+	const ofUser = "{rbac: {admissionPolicy: false}, nodeMonitor: {enabled: false}, monitoring: {prometheusRule: {enabled: true}}}"
+	earlier := injected(t, diskDriver(t), "-o=values", "--mode=enforce", "--fence=detach", "--arg=--failover-scope=opt-in", "--image=old@"+digest)
+	later := injected(t, diskDriver(t), "-o=values")
+
+	if diff := gocmp.Diff(renderWithValues(t, later, ofUser), renderWithValues(t, earlier, ofUser, later)); diff != "" {
+		t.Errorf("(-a fresh install +an upgrade):\n%s", diff)
+	}
+}
+
+func TestImageTestPassesOnlyIfTheProgramKnowsAllFlags(t *testing.T) {
+	var job batchv1.Job
+	read(t, parse(t, renderWithValues(t, injected(t, diskDriver(t), "-o=values"))), "Job", &job)
+	test := job.Spec.Template.Spec.Containers[0]
+	if test.Image != "ha-sidecar:test" || job.Annotations["helm.sh/hook"] != "pre-install,pre-upgrade" || !slices.Contains(test.Args, "--attacher-timeout=600s") {
+		t.Fatalf("the hook %v runs %s with %q", job.Annotations, test.Image, test.Args)
+	}
+
+	program, err := rig.Program("ha-sidecar")
+	must(t, err)
+	must(t, exec.CommandContext(t.Context(), program, test.Args...).Run())
+	if err := exec.CommandContext(t.Context(), program, slices.Insert(test.Args, 0, "--of-a-later-version")...).Run(); err == nil {
+		t.Error("the test passes with a flag that the program does not know")
+	}
+}
+
+func TestComponentKeepsTheUsersPatches(t *testing.T) {
+	const kustomization = `resources: [driver.yaml]
+components: [ha-sidecar]
+patches:
+  - {target: {kind: Deployment}, patch: '[{"op": "replace", "path": "/spec/replicas", "value": 3}]'}
+`
+	dir := t.TempDir()
+	must(t, os.Mkdir(filepath.Join(dir, "ha-sidecar"), 0o755))
+	for name, text := range map[string]string{
+		"driver.yaml":                   diskDriver(t),
+		"kustomization.yaml":            kustomization,
+		"ha-sidecar/kustomization.yaml": injected(t, diskDriver(t), "-o=component"),
+	} {
+		must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+
+	controller := workloadsIn(t, pipe(t, "", "kubernetes/kubectl", "kustomize", dir))["Deployment/disk-controller"]
+	container(t, controller.Spec.Template.Spec, "ha-sidecar")
+	if *controller.Spec.Replicas != 3 || len(controller.Spec.Template.Spec.Containers) != 2 {
+		t.Errorf("the controller is %+v", controller.Spec)
+	}
+}
+
+func TestWarningFiresIfTheChartSaysEnforceAndNothingEnforces(t *testing.T) {
+	rules, _ := alertsOf(t, injectedValues("failover.mode=enforce")...)
+	scenario := func(mode string, firing int) map[string]any {
+		const query = `count(ALERTS{alertname="HASidecarNotEnforcing", alertstate="firing", severity="warning"}) or vector(0)`
+		return map[string]any{
+			"interval":         "1m",
+			"input_series":     []map[string]string{{"series": `ha_sidecar_failover_info{job="` + alertJob + `", mode="` + mode + `"}`, "values": "1x20"}},
+			"promql_expr_test": []map[string]any{{"expr": query, "eval_time": "11m", "exp_samples": []map[string]any{{"labels": "{}", "value": firing}}}},
+		}
+	}
+
+	tests := map[string]any{"rule_files": []string{"rules.yaml"}, "tests": []map[string]any{scenario("enforce", 0), scenario("observe", 1)}}
+	promtool(t, map[string]any{"rules.yaml": rules, "tests.yaml": tests}, "test rules tests.yaml")
+}
