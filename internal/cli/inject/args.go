@@ -95,6 +95,13 @@ func (f flags) valueOr(name, fallback string) string {
 	return fallback
 }
 
+// withoutVariables returns the flags that can be checked outside the pod. The endpoint's host may be a variable.
+func (f flags) withoutVariables() flags {
+	known := maps.Clone(f)
+	maps.DeleteFunc(known, func(name, value string) bool { return isVariable(value) && name != "http-endpoint" })
+	return known
+}
+
 func (f flags) isOn(name string) bool {
 	on, _ := strconv.ParseBool(f[name])
 	return on

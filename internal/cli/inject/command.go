@@ -24,6 +24,8 @@ const (
 	outputManifests = "manifests"
 	outputValues    = "values"
 	outputKustomize = "kustomize"
+	outputComponent = "component"
+	outputInclude   = "include"
 )
 
 type options struct {
@@ -48,7 +50,7 @@ func New(checkArgs func([]string) error) *cobra.Command {
 			"in place of csi-provisioner, csi-attacher, csi-resizer, csi-snapshotter and the health monitor.\n\n" +
 			"With -o values, it prints the values for ha-sidecar's chart, which has the roles and the node monitor.\n" +
 			"Install that first. inject itself contacts no cluster.",
-		Example: "  inject driver.yaml -o values | helm upgrade --install NAME " + release.Chart() + " -n NAMESPACE -f -\n" +
+		Example: "  inject driver.yaml -o values | helm upgrade --install NAME " + release.Chart() + " -n NAMESPACE --reset-then-reuse-values -f -\n" +
 			"  inject driver.yaml | kubectl apply -f -",
 	}
 	o, fs := &options{checkArgs: checkArgs}, cmd.Flags()
@@ -61,7 +63,7 @@ func New(checkArgs func([]string) error) *cobra.Command {
 	fs.BoolVar(&o.attachRequired, "attach-required", true, "attachRequired of the driver's CSIDriver, if that is not in the input")
 	fs.StringVar(&o.workload, "workload", "", "the workload that gets ha-sidecar, if several have sidecars")
 	fs.StringVarP(&o.namespace, "namespace", "n", "", "the driver's namespace, if the manifests name none")
-	fs.StringVarP(&o.output, "output", "o", outputManifests, "manifests, values (for ha-sidecar's chart) or kustomize (patches, for Flux and Argo CD)")
+	fs.StringVarP(&o.output, "output", "o", outputManifests, "manifests, values (for ha-sidecar's chart), kustomize (patches, for Flux), component (for Argo CD) or include (for the driver's chart)")
 	fs.StringVar(&o.valuesFile, "values", "", "also write the chart's values to this file")
 	fs.StringArrayVarP(&o.files, "filename", "f", nil, "a file with manifests, like an argument")
 	// The remedies of status use the name that ha-sidecar has for this flag.
@@ -96,8 +98,8 @@ func (o *options) check() error {
 	switch _, tag, digest := release.SplitImage(o.image); {
 	case o.image != "" && tag+digest == "":
 		return fmt.Errorf("--image=%s: add a tag or a digest, so that the sidecar and the node monitor run the same version", o.image)
-	case !slices.Contains([]string{outputManifests, outputValues, outputKustomize}, o.output):
-		return fmt.Errorf("--output=%s: use manifests, values or kustomize", o.output)
+	case !slices.Contains([]string{outputManifests, outputValues, outputKustomize, outputComponent, outputInclude}, o.output):
+		return fmt.Errorf("--output=%s: use manifests, values, kustomize, component or include", o.output)
 	case !slices.Contains([]string{"", "off", "observe", "enforce"}, normalWord(o.mode)):
 		return fmt.Errorf("--mode=%s: use off, observe or enforce", o.mode)
 	case o.valuesFile == "-":
@@ -120,6 +122,14 @@ func (o *options) readFlags() (err error) {
 			return fmt.Errorf("--arg=--%s: inject derives that flag from the sidecars; choose those with --keep", name)
 		}
 	}
+
+	// The chart accepts these only in lower case.
+	for _, name := range []string{"failover-mode", "fence", "failover-scope"} {
+		if value, given := o.flags[name]; given {
+			o.flags[name] = normalWord(value)
+		}
+	}
+
 	for name, value := range (flags{"failover-mode": normalWord(o.mode), "fence": normalWord(o.fence)}) {
 		if value == "" {
 			continue
@@ -149,15 +159,22 @@ func (o *options) run(stdin io.Reader, stdout, stderr io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("writing the values: %w", err)
 	}
-	output := joinDocuments(documents)
+
+	var output string
 	switch o.output {
 	case outputValues:
 		output = valuesText
-	case outputKustomize:
-		if output, err = p.kustomizeText(); err != nil {
-			return err
-		}
+	case outputKustomize, outputComponent:
+		output, err = p.kustomizeText()
+	case outputInclude:
+		output, err = p.includeText()
+	default:
+		output = joinDocuments(documents)
 	}
+	if err != nil {
+		return err
+	}
+
 	if o.valuesFile != "" {
 		if err := writeValues(o.valuesFile, valuesText); err != nil {
 			return err

@@ -90,6 +90,8 @@ func TestRefusalNamesItsCauseAndPrintsNothing(t *testing.T) {
 		{attacher, "-n=other", "is in namespace storage"},
 		{attacher, "--keep=attacher", "nothing is replaced"},
 		{attacher, "--keep=resizr", "names none of its sidecars"},
+		{driverWith("csi-provisioner:v3.6.0 --node-deployment"), "", "only with topology"},
+		{attacher, "-o=include --mode=enforce", "takes no --mode"},
 		{attacher, "--mode=on", "use off, observe or enforce"},
 		{fixture(t, "share"), "--fence=detach", "attachRequired: false"},
 		{inject(t, attacher) + csiDriver("b.example.com"), "--driver=b.example.com", "ha-sidecar for a.example.com already"},

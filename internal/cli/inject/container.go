@@ -17,7 +17,8 @@ var (
 	minMemoryLimit   = resource.MustParse("512Mi")
 )
 
-// driverVariable shows a later run of inject which driver the container serves. ha-sidecar asks the driver itself.
+// driverVariable shows a later run of inject which driver the container serves. ha-sidecar asks the driver itself, and
+// only notes that the pod is a vendor's.
 const driverVariable = "INJECTED_FOR_DRIVER"
 
 // buildContainer joins the containers of the replaced sidecars.

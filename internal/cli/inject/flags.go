@@ -21,7 +21,7 @@ var unchangedFlags = map[controller][]string{
 	attacher:    {"resync", "reconcile-sync", "max-entries"},
 	resizer:     {"handle-volume-inuse-error", "extra-modify-metadata"},
 	snapshotter: {"snapshot-name-prefix", "snapshot-name-uuid-length", "groupsnapshot-name-prefix", "groupsnapshot-name-uuid-length"},
-	health:      {"timeout"},
+	health:      {"timeout", "monitor-interval", "list-volumes-interval"},
 }
 
 // prefixedFlags get the controller's name in front, so that each controller keeps its own value.
@@ -38,6 +38,7 @@ var upstreamDefaults = map[controller]flags{
 	attacher:    {"timeout": "15s"},
 	resizer:     {"timeout": "10s"},
 	snapshotter: {"timeout": "1m", "extra-create-metadata": "false"},
+	health:      {"monitor-interval": "1m", "list-volumes-interval": "5m"},
 }
 
 // processFlag applies to the whole process, so the values of all sidecars are joined into one.
@@ -65,10 +66,10 @@ var (
 		"feature-gates", "enable-volume-group-snapshots", "http-endpoint", "metrics-address", "metrics-path",
 		"csi-address", "node-deployment", "leader-election", "leader-election-namespace", "kubeconfig", "master",
 	}
-	// droppedFlags would have no effect in ha-sidecar. worker-threads is that of the health monitor.
+	// droppedFlags would have no effect in ha-sidecar. resync and worker-threads are those of the health monitor.
 	droppedFlags = []string{
-		"automaxprocs", "max-grpc-log-length", "resync-period", "worker-threads",
-		"monitor-interval", "list-volumes-interval", "volume-list-add-interval", "node-list-add-interval", "enable-node-watcher",
+		"automaxprocs", "max-grpc-log-length", "resync-period", "resync", "worker-threads",
+		"volume-list-add-interval", "node-list-add-interval", "enable-node-watcher",
 		"vmodule", "logtostderr", "alsologtostderr", "stderrthreshold", "alsologtostderrthreshold", "legacy-stderr-threshold-behavior",
 		"log-dir", "log-file", "log-file-max-size", "log-backtrace-at", "add-dir-header", "skip-headers", "skip-log-headers", "one-output",
 		"log-json-split-stream", "log-json-info-buffer-size", "log-text-split-stream", "log-text-info-buffer-size",
@@ -163,6 +164,11 @@ func (p *plan) addUserFlags() {
 			}
 		}
 	}
+	if _, given := p.options.flags["health-interval"]; given {
+		delete(p.flags, "monitor-interval")
+		delete(p.flags, "list-volumes-interval")
+	}
+
 	for name, value := range p.options.flags {
 		if old, given := p.flags[name]; !given || !strings.HasSuffix(","+old, ","+value) {
 			p.flags.add(name, value)

@@ -16,6 +16,7 @@ const (
 	gateTopology        = "Topology"
 	gateAttributesClass = "VolumeAttributesClass"
 	gateGroupSnapshot   = "CSIVolumeGroupSnapshot"
+	gateHonorPolicy     = "HonorPVReclaimPolicy"
 )
 
 // gates are feature gates, with "true" or "false".

@@ -11,6 +11,12 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
+// kustomization is a part of a kustomization.yaml or, with a type, a whole file.
+type kustomization struct {
+	metav1.TypeMeta
+	Patches []kustomizePatch `json:"patches"`
+}
+
 // kustomizePatch is an entry of "patches", in a kustomization.yaml or a HelmRelease of Flux.
 type kustomizePatch struct {
 	// Target names no namespace, because a chart's objects may get theirs only after the patch.
@@ -59,7 +65,13 @@ func (p *plan) kustomizeText() (string, error) {
 		}
 		patches[i].Target.Kind, patches[i].Target.Name, patches[i].Patch = e.workload.Kind, regexp.QuoteMeta(e.workload.Name), string(text)
 	}
-	text, err := yaml.Marshal(map[string][]kustomizePatch{"patches": patches})
+
+	// Kustomize takes only the last of two keys "patches", so a user's own would be lost. A Component has its own file.
+	output := kustomization{Patches: patches}
+	if p.options.output == outputComponent {
+		output.TypeMeta = metav1.TypeMeta{APIVersion: "kustomize.config.k8s.io/v1alpha1", Kind: "Component"}
+	}
+	text, err := yaml.Marshal(output)
 	return string(text), err
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -118,7 +117,8 @@ func (p *plan) keep(matches func(*sidecar) bool, because string) {
 
 // replaceSidecars completes the flags, and puts one container in the place of the sidecars.
 func (p *plan) replaceSidecars() error {
-	if p.image = cmp.Or(p.options.image, release.Image); p.image == "" {
+	p.image = cmp.Or(p.options.image, release.Image)
+	if p.image == "" && p.options.output != outputInclude {
 		return errors.New("this build of the plugin has no default image; set --image to ha-sidecar's image in your registry")
 	}
 	p.flags["csi-address"], p.flags["controllers"] = p.replaced[0].flags.socketPath(), p.chooseControllers()
@@ -159,22 +159,6 @@ func (p *plan) chooseControllers() string {
 	return strings.Join(chosen, ",")
 }
 
-// checkFlags has ha-sidecar's own code check the command line, so that the new pod does not crash on it.
-func (p *plan) checkFlags() error {
-	if why := p.whyNoFailover(); why != "" && p.enforces() {
-		return errors.New("--mode=enforce cannot move pods, because " + why)
-	}
-	if fence := p.options.flags.valueOr("fence", "none"); fence != "none" && !p.attachRequired() {
-		return fmt.Errorf("--fence=%s cannot work, because the CSIDriver has attachRequired: false; leave the flag out", fence)
-	}
-	known := maps.Clone(p.flags)
-	maps.DeleteFunc(known, func(name, value string) bool { return isVariable(value) && name != "http-endpoint" })
-	if err := p.options.checkArgs(known.args()); err != nil {
-		return fmt.Errorf("ha-sidecar would refuse its flags: %w; correct the flag, or leave its container in the pod with --keep", err)
-	}
-	return nil
-}
-
 // attachRequired is that field of the driver's CSIDriver.
 func (p *plan) attachRequired() bool {
 	if driver, found := p.drivers[p.driver]; found {
@@ -183,11 +167,15 @@ func (p *plan) attachRequired() bool {
 	return p.options.attachRequired
 }
 
+func (p *plan) hasCSIDriver() bool {
+	_, found := p.drivers[p.driver]
+	return found
+}
+
 func (p *plan) enforces() bool { return p.flags["failover-mode"] == "enforce" }
 
 // whyNoFailover is empty if this ha-sidecar can move pods.
 func (p *plan) whyNoFailover() string {
-	_, hasCSIDriver := p.drivers[p.driver]
 	switch {
 	case p.flags.isOn("node-deployment"):
 		return "with --node-deployment, each ha-sidecar only serves its own node"
@@ -195,7 +183,7 @@ func (p *plan) whyNoFailover() string {
 		return "ha-sidecar does not replace the driver's health monitor"
 	case p.flags.runs(attacher):
 		return ""
-	case hasCSIDriver, hasSidecar(p.target.sidecars(), attacher):
+	case p.hasCSIDriver(), hasSidecar(p.target.sidecars(), attacher):
 		return "ha-sidecar does not replace the driver's attacher"
 	}
 	return "the driver's attacher may run in another pod; if its CSIDriver has attachRequired: false, set --attach-required=false"

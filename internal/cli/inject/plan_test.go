@@ -14,6 +14,7 @@ import (
 func TestEachSidecarKeepsItsSettings(t *testing.T) {
 	for _, c := range []struct{ containers, want string }{
 		{"csi-external-health-monitor-controller --timeout=3s; csi-snapshotter", "--timeout=3s --snapshotter-timeout=1m"},
+		{"csi-external-health-monitor-controller --monitor-interval=10m --resync=1h", "--monitor-interval=10m --list-volumes-interval=5m !--resync"},
 		{"csi-resizer --timeout=1m --resize-timeout=5m", "--resizer-timeout=5m !--resize-timeout"},
 		{"csi-attacher --default-fstype=xfs; csi-provisioner", "--attacher-default-fstype=xfs !--default-fstype !--provisioner-default"},
 		{"csi-snapshotter --extra-create-metadata; csi-provisioner", "--snapshotter-extra-create-metadata=true !--extra-create"},
@@ -105,7 +106,7 @@ func TestPoliciesAreOffIfTheDriverMayWriteMore(t *testing.T) {
 		"# The driver itself.":                "- {name: syncer, image: syncer}",
 	} {
 		values, report, _ := run(strings.Replace(fixture(t, "chart"), old, changed, 1), "-o=values")
-		wantWords(t, values+report, "admissionPolicy: false", "policies stay off, because")
+		wantWords(t, values+report, "driverWrites: true", "policies stay off, because")
 	}
 }
 

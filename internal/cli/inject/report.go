@@ -14,6 +14,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 )
 
 // reportText says what changes, what the user should know, and what to run next.
@@ -27,7 +28,16 @@ func (p *plan) reportText() string {
 			fmt.Fprintln(&out, "  "+statuscmd.Plain(line))
 		}
 	}
+
+	if p.options.output == outputInclude {
+		section("Warnings:", p.warnOfOldProvisioner())
+		section("Notes:", p.notes)
+		section("Next:", p.describeIncludeSteps())
+		return out.String()
+	}
+
 	section("Changes to the manifests of "+p.driver+":", p.describeEdits())
+	section("Warnings:", p.describeWarnings())
 	section("Notes:", slices.Concat(p.notes, p.describeLimits()))
 	section("Next:", p.describeSteps())
 	return out.String()
@@ -68,7 +78,7 @@ func (p *plan) describeLimits() (lines []string) {
 		lines = append(lines, "Container podmon also moves pods off failed nodes. Let only one of the two do that.")
 	}
 	if p.target.Kind != "DaemonSet" && ptr.Deref(p.target.Spec.Replicas, 1) == 1 {
-		lines = append(lines, fmt.Sprintf("%s has one replica, which cannot move pods if its own node dies. Run two, if the driver allows that.", p.target))
+		lines = append(lines, fmt.Sprintf("%s has one replica, which cannot move pods if its own node dies. %s", p.target, p.adviseOnReplicas()))
 	}
 	if p.flags.valueOr("fence", "none") == "none" {
 		lines = append(lines, "Without --fence, pods leave a dead node only once its machine is known to be off.")
@@ -76,8 +86,28 @@ func (p *plan) describeLimits() (lines []string) {
 	return lines
 }
 
+// adviseOnReplicas advises a second replica only where the upstream sidecars could have one too. They come back with a
+// rollback, and two attachers without an election can give a volume to two nodes.
+func (p *plan) adviseOnReplicas() string {
+	if catalog.DriverNamed(p.driver).OneController {
+		return "This driver allows no second one."
+	}
+
+	unelected := filter(p.target.sidecars(), func(s *sidecar) bool {
+		own, _ := flagsOf(s.Container) // nil for a command line of another form
+		return !own.isOn("leader-election")
+	})
+	switch {
+	case len(unelected) > 0:
+		return fmt.Sprintf("Do not add one while the driver's own manifests run %s without --leader-election.", names(unelected))
+	case len(p.replaced) == 0:
+		return "Add one only if the driver's own manifests give all sidecars --leader-election."
+	}
+	return "Run two, if the driver allows that."
+}
+
 func (p *plan) describeSteps() []string {
-	install := fmt.Sprintf("helm upgrade --install %s %s -n %s -f ", p.releaseName(), release.Chart(), cmp.Or(p.namespace, "NAMESPACE"))
+	install := fmt.Sprintf("helm upgrade --install %s %s -n %s --reset-then-reuse-values -f ", p.releaseName(), release.Chart(), cmp.Or(p.namespace, "NAMESPACE"))
 	const needsChart = "ha-sidecar does not work without the roles of its chart. "
 	var steps []string
 	switch o := p.options; {
@@ -89,11 +119,19 @@ func (p *plan) describeSteps() []string {
 		steps = []string{needsChart + "Unless you have done so, repeat this command with:", "  -o values | " + install + "-"}
 	}
 	if p.options.output == outputValues {
-		steps = append(steps, "Then change the driver: repeat this command without -o values, or use it as Helm's post-renderer.")
+		steps = append(steps,
+			fmt.Sprintf("If Helm reports that a Job ending in image-test has failed, the nodes cannot pull or run %s. Correct --image, and leave the driver as it is.", p.image),
+			"Then change the driver: repeat this command without -o values, or use it as Helm's post-renderer.")
+	}
+	if p.options.output == outputKustomize {
+		steps = append(steps, "If the file has patches already, add these to that list, or use -o component. A second key patches would replace the first.")
+	}
+	if p.target.Kind == "StatefulSet" {
+		steps = append(steps, fmt.Sprintf("If the new pod of %s does not become Ready, correct or undo the change, and then delete that pod. Kubernetes does not replace it.", p.target))
 	}
 	if p.target.ResourceVersion != "" {
 		steps = append(steps, "Send the manifests to kubectl replace -f -, because kubectl apply may keep the old containers.")
-	} else if len(p.replaced) > 0 && p.options.output != outputKustomize {
+	} else if len(p.replaced) > 0 && p.options.output != outputKustomize && p.options.output != outputComponent {
 		steps = append(steps, "If kubectl create installed the driver, first kubectl apply its original files. Otherwise kubectl keeps the old containers.")
 	}
 	if p.whyNoFailover() != "" {

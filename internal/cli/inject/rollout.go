@@ -46,12 +46,22 @@ func (p *plan) sharesLease(s *sidecar) bool {
 // tolerateHold lets the driver's pods start on a held node. The hold only ends once the node plugin has unmounted the
 // old volumes there, and a replica of ha-sidecar has seen that.
 func (p *plan) tolerateHold() {
-	plugins := p.nodePlugins(p.driver)
 	taint := hold.Taint(p.driver)
-	for _, w := range append([]*workload{p.target}, plugins...) {
+	tolerate := func(w *workload) {
 		if !hold.IsTolerated(&v1.Pod{Spec: *w.pod()}, p.driver) {
 			p.editOf(w).toleration = &v1.Toleration{Key: taint.Key, Operator: v1.TolerationOpExists, Effect: taint.Effect}
 		}
+	}
+	tolerate(p.target)
+
+	// A restart of the node plugin can break mounts, and only enforce holds a node.
+	if !p.enforces() {
+		return
+	}
+
+	plugins := p.nodePlugins(p.driver)
+	for _, w := range plugins {
+		tolerate(w)
 	}
 	if len(plugins) == 0 {
 		p.notef("The driver's node plugin is not in the input. Unless it tolerates all taints, give it the toleration {key: %s, operator: Exists}.", taint.Key)

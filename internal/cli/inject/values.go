@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"strconv"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -16,16 +15,22 @@ import (
 // valuesHeader marks a file that inject may overwrite.
 const valuesHeader = "# Values for ha-sidecar's chart, written by kubectl ha-sidecar inject."
 
-// values are those of the chart that its roles, its policies and the node monitor depend on.
+// values are those of the chart that follow from the driver's manifests and from inject's flags. The manual has Helm
+// reuse a release's earlier values. So a key that can become empty is always written, and one that a user may have
+// chosen, such as rbac.admissionPolicy, never is.
 type values struct {
 	Deployment struct {
 		Create    bool   `json:"create"`
 		Injected  bool   `json:"injected"`
 		Namespace string `json:"namespace,omitempty"`
+		ImageTest struct {
+			Args []string `json:"args"`
+		} `json:"imageTest"`
 	} `json:"deployment"`
 	ServiceAccount struct {
-		Create bool   `json:"create"`
-		Name   string `json:"name"`
+		Create       bool   `json:"create"`
+		Name         string `json:"name"`
+		DriverWrites bool   `json:"driverWrites"`
 	} `json:"serviceAccount"`
 	Driver struct {
 		Name string `json:"name"`
@@ -33,70 +38,74 @@ type values struct {
 	Sidecar struct {
 		Image struct {
 			Repository string `json:"repository"`
-			Tag        string `json:"tag,omitempty"`
-			Digest     string `json:"digest,omitempty"`
+			Tag        string `json:"tag"`
+			Digest     string `json:"digest"`
 		} `json:"image"`
 		Controllers []string `json:"controllers"`
 		HTTPPort    int32    `json:"httpPort,omitempty"`
-		ExtraArgs   []string `json:"extraArgs,omitempty"`
 	} `json:"sidecar"`
 	ImagePullSecrets []v1.LocalObjectReference `json:"imagePullSecrets,omitempty"`
 	Failover         struct {
-		Mode  string `json:"mode,omitempty"`
-		Fence string `json:"fence,omitempty"`
-		Scope string `json:"scope,omitempty"`
-	} `json:"failover,omitzero"`
+		Mode  string `json:"mode"`
+		Fence string `json:"fence"`
+		Scope string `json:"scope"`
+	} `json:"failover"`
 	Provisioner struct {
-		Capacity           bool `json:"capacity,omitempty"`
-		CapacityOwnerLevel *int `json:"capacityOwnerLevel,omitempty"`
-		NodeDeployment     struct {
+		NodeDeployment struct {
 			Enabled bool `json:"enabled"`
-		} `json:"nodeDeployment,omitzero"`
-	} `json:"provisioner,omitzero"`
-	RBAC struct {
-		AdmissionPolicy bool `json:"admissionPolicy"`
-		// FinishMoves is false, so that only enforce may delete pods.
-		FinishMoves bool `json:"finishMoves"`
-	} `json:"rbac"`
-	NodeMonitor struct {
-		Enabled      bool   `json:"enabled"`
-		KubeletDir   string `json:"kubeletDir,omitempty"`
-		DriverSocket string `json:"driverSocket,omitempty"`
-	} `json:"nodeMonitor"`
-	Monitoring struct {
+		} `json:"nodeDeployment"`
+	} `json:"provisioner"`
+	NodeMonitor nodeMonitorValues `json:"nodeMonitor,omitzero"`
+	Monitoring  struct {
 		PodMonitor struct {
 			Selector map[string]string `json:"selector"`
 		} `json:"podMonitor"`
 	} `json:"monitoring,omitzero"`
 }
 
-// values derives the chart's values from ha-sidecar's final flags, so that the roles fit the container.
+type nodeMonitorValues struct {
+	KubeletDir   string `json:"kubeletDir,omitempty"`
+	DriverSocket string `json:"driverSocket,omitempty"`
+}
+
+// values derives the chart's values from ha-sidecar's final flags.
 func (p *plan) values() (v values) {
-	v.Deployment.Injected, v.Deployment.Namespace = true, p.namespace
-	v.ServiceAccount.Name, v.Driver.Name = p.target.account(), p.driver
+	v.Deployment.Injected = true
+	v.Deployment.Namespace = p.namespace
+	v.Deployment.ImageTest.Args = p.flags.withoutVariables().args()
+	v.Driver.Name = p.driver
+
+	v.ServiceAccount.Name = p.target.account()
+	v.ServiceAccount.DriverWrites = p.whyNoPolicies() != ""
+
 	v.Sidecar.Image.Repository, v.Sidecar.Image.Tag, v.Sidecar.Image.Digest = release.SplitImage(p.image)
-	v.Sidecar.Controllers, v.Sidecar.HTTPPort = strings.Split(p.flags.valueOr("controllers", "*"), ","), p.flags.port()
-	if gates := p.flags["feature-gates"]; strings.Contains(gates, "CrossNamespaceVolumeDataSource") {
-		v.Sidecar.ExtraArgs = []string{"--feature-gates=" + gates} // the provisioner's role depends on it
-	}
+	v.Sidecar.Controllers = strings.Split(p.flags.valueOr("controllers", "*"), ",")
+	v.Sidecar.HTTPPort = p.flags.port()
 	v.ImagePullSecrets = p.target.pod().ImagePullSecrets
-	v.Failover.Mode, v.Failover.Fence, v.Failover.Scope = p.flags["failover-mode"], p.flags["fence"], p.flags["failover-scope"]
-	if v.Provisioner.Capacity = p.flags.isOn("enable-capacity"); v.Provisioner.Capacity {
-		level, _ := strconv.Atoi(p.flags.valueOr("capacity-ownerref-level", "1")) // checkFlags has parsed it
-		v.Provisioner.CapacityOwnerLevel = &level
-	}
 	v.Provisioner.NodeDeployment.Enabled = p.flags.isOn("node-deployment")
-	v.RBAC.AdmissionPolicy = p.whyNoPolicies() == ""
-	v.NodeMonitor.Enabled = p.whyNoFailover() == ""
-	if plugins := filter(p.nodePlugins(p.driver), (*workload).runsOnLinux); v.NodeMonitor.Enabled && len(plugins) > 0 {
-		v.NodeMonitor.KubeletDir = plugins[0].kubeletDir()
-		sockets := prefer(plugins[0].nodeSockets(), func(socket string) bool { return strings.Contains(socket, "/"+p.driver+"/") })
-		if len(sockets) == 1 && strings.HasPrefix(sockets[0], v.NodeMonitor.KubeletDir+"/") {
-			v.NodeMonitor.DriverSocket = sockets[0]
-		}
-	}
+
+	v.Failover.Mode = p.flags.valueOr("failover-mode", "observe")
+	v.Failover.Fence = p.flags.valueOr("fence", "none")
+	v.Failover.Scope = p.flags.valueOr("failover-scope", "all")
+	v.NodeMonitor = p.nodeMonitorValues()
+
 	if selector := p.target.Spec.Selector; selector != nil {
 		v.Monitoring.PodMonitor.Selector = selector.MatchLabels
+	}
+	return v
+}
+
+// nodeMonitorValues returns the paths of the host that the driver's node plugin uses, as far as the input shows them.
+func (p *plan) nodeMonitorValues() (v nodeMonitorValues) {
+	plugins := filter(p.nodePlugins(p.driver), (*workload).runsOnLinux)
+	if p.whyNoFailover() != "" || len(plugins) == 0 {
+		return v
+	}
+
+	v.KubeletDir = plugins[0].kubeletDir()
+	sockets := prefer(plugins[0].nodeSockets(), func(socket string) bool { return strings.Contains(socket, "/"+p.driver+"/") })
+	if len(sockets) == 1 && strings.HasPrefix(sockets[0], v.KubeletDir+"/") {
+		v.DriverSocket = sockets[0]
 	}
 	return v
 }

@@ -1,0 +1,90 @@
+package inject
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+func reportOf(t *testing.T, input string, args ...string) string {
+	t.Helper()
+	_, report, code := run(input, args...)
+	if code != 0 {
+		t.Fatalf("inject %q exits with %d: %s", args, code, report)
+	}
+	return report
+}
+
+func TestOnlyEnforceRestartsTheNodePlugin(t *testing.T) {
+	const warning = "The node plugin in DaemonSet disk-node restarts on every node"
+	original := fixture(t, "chart")
+	plugin := workloadsOf(t, original)[1]
+
+	for _, mode := range []string{"", "off", "observe"} {
+		if diff := cmp.Diff(plugin, workloadsOf(t, inject(t, original, "--mode="+mode))[1]); diff != "" {
+			t.Errorf("--mode=%s changes the node plugin:\n%s", mode, diff)
+		}
+		wantWords(t, reportOf(t, original, "--mode="+mode), "!"+warning)
+	}
+
+	for _, input := range []string{original, inject(t, original)} {
+		enforced := workloadsOf(t, inject(t, input, "--mode=enforce"))[1]
+		if len(enforced.Spec.Template.Spec.Tolerations) != 1 {
+			t.Errorf("with enforce, the node plugin tolerates %v", enforced.Spec.Template.Spec.Tolerations)
+		}
+		wantWords(t, reportOf(t, input, "--mode=enforce", "-o=values"), warning, "FUSE")
+	}
+}
+
+func TestOldProvisionerGetsAWarningAboutDeletedData(t *testing.T) {
+	const deletes, finalizer = "keeps the data if a PersistentVolume is deleted before its claim", "never removes the finalizer"
+	for container, want := range map[string][]string{
+		"csi-provisioner:v2.2.2": {deletes, finalizer},
+		"csi-provisioner:v4.0.1": {deletes, "!" + finalizer},
+		"csi-provisioner:v4.0.1 --feature-gates=HonorPVReclaimPolicy=true": {"!" + deletes},
+		"csi-provisioner:v5.0.0": {"!" + deletes},
+	} {
+		wantWords(t, reportOf(t, driverWith(container)), want...)
+	}
+}
+
+func TestSecondReplicaIsAdvisedOnlyWithAnElection(t *testing.T) {
+	const elected = "csi-attacher --leader-election"
+	for _, c := range []struct{ input, args, want string }{
+		{driverWith(elected), "", "Run two"},
+		{driverWith("csi-attacher"), "", "!Run two"},
+		{driverWith(elected + "; csi-resizer"), "--keep=resizer", "run csi-resizer without --leader-election"},
+		{inject(t, driverWith("csi-attacher")), "--mode=enforce", "!Run two"},
+		{csiDriver("csi.trident.netapp.io") + deployment("controller", elected), "", "allows no second one"},
+	} {
+		wantWords(t, reportOf(t, c.input, strings.Fields(c.args)...), c.want)
+	}
+}
+
+func TestWhatIsUselessForADriverIsSaid(t *testing.T) {
+	controller := deployment("controller", "csi-attacher")
+	for _, c := range []struct{ input, args, want string }{
+		{controller, "--driver=a.example.com --mode=enforce", "no pod moves without one"},
+		{driverWith("csi-attacher"), "--mode=enforce", "!Warnings"},
+		{csiDriver("topolvm.io") + controller, "", "so no pod can move"},
+		{csiDriver("driver.longhorn.io") + controller, "", "node-down-pod-deletion-policy"},
+		{csiDriver("ebs.csi.aws.com") + controller, "--fence=detach", "moves no pod off a machine that still runs"},
+		{driverWith("csi-attacher; addons --csi-addons-address=/run/csi/addons"), "--fence=network", "needs --arg=--csi-addons-address"},
+		{driverWith("csi-attacher"), "--arg=--drain-timeout=1m", "kills the pod after 30s"},
+	} {
+		wantWords(t, reportOf(t, c.input, strings.Fields(c.args)...), c.want)
+	}
+}
+
+func TestDetachThatRevokesNothingIsRefusedAsAFence(t *testing.T) {
+	for _, driver := range []string{"rbd.csi.ceph.com", "driver.longhorn.io", "org.democratic-csi.iscsi"} {
+		for _, flag := range []string{"--fence=detach", "--arg=--fence=Unpublish"} {
+			stdout, stderr, code := run(csiDriver(driver)+deployment("controller", "csi-attacher"), flag)
+			wantWords(t, stderr, "two nodes write one volume")
+			if code == 0 || stdout != "" {
+				t.Errorf("%s with %s exits with %d:\n%s", driver, flag, code, stdout)
+			}
+		}
+	}
+}
