@@ -100,7 +100,8 @@ var (
 	}}
 	detachAtStorage = &action{"detach the disk at the storage", 8, hasAttachment, (*user).detachAtStorage}
 	replaceMachineA = &action{"give node a another ID", 1, hasAttachment, func(u *user) { u.registerDrivers(nodeA.name(u.sequence), nodeA.newID()) }}
-	deleteNodeA     = &action{"delete node a", 1, always, func(u *user) { u.deleteNode(nodeA.name(u.sequence)) }}
+	deleteNodeA     = &action{"delete node a", 1, always, (*user).deleteNodeA}
+	addNodeA        = &action{"add node a again", 12, func(u *user, _ outcome) bool { return u.lacksNodeA }, (*user).addNodeA}
 
 	createFails       = faulty(create, mayCreate, fault{code: codes.Internal})
 	createFailsLate   = faulty(create, mayCreate, fault{code: codes.Internal, effect: true})
@@ -118,7 +119,7 @@ var (
 var actions = []*action{
 	idle, createClaim, deleteClaim, createClone, deleteClone, createSuccessor, deleteSuccessor, blockedDeletion, selectNodeB, unselectNode, deleteClass, replaceClass,
 	setRetain, setDelete, deletePV, copyPV, restorePV, forbidSecret,
-	attachA, attachB, detachA, detachB, attachBToo, unprotectA, detachAtStorage, replaceMachineA, deleteNodeA,
+	attachA, attachB, detachA, detachB, attachBToo, unprotectA, detachAtStorage, replaceMachineA, deleteNodeA, addNodeA,
 	heal, createFails, createFailsLate, createUnavailable, createTimesOut, createSlowOnce, publishFailsOnce, unpublishFails,
 	faulty(create, mayCreate, fault{code: codes.ResourceExhausted}),
 	faulty(create, mayCreate, fault{code: codes.OutOfRange}),
@@ -196,6 +197,14 @@ var scripts = map[string]script{
 	"node-rejected":     {setting{delayed: true}, []*action{createFails, createClaim, unselectNode, heal, idle, selectNodeB}, ""},
 	"class-replaced":    {with(), []*action{createTimesOut, createClaim, replaceClass, heal}, ""},
 	"class-deleted":     {with(), []*action{createTimesOut, createClaim, deleteClass, heal}, ""},
+	"node-back":         {with(), []*action{createClaim, attachA, deleteNodeA, addNodeA, detachA}, ""},
+
+	// The spare node is replaced between the third action and the fourth, and the sidecars restart for the fifth.
+	"zone-after-error": {with(), []*action{createFails, idle, createClaim, heal}, ""},
+	"zone-in-doubt":    {with(), []*action{createUnavailable, idle, createClaim, heal}, ""},
+	"zone-in-restart":  {with(), []*action{createUnavailable, idle, createClaim, idle, heal}, ""},
+	// The spare node is removed between the sixth action and the seventh.
+	"zone-with-class": {with(), []*action{createUnavailable, idle, idle, idle, idle, createClaim, replaceClass, heal}, nodesChanged},
 
 	"second-node":       {with(attachesTwice), []*action{createClaim, attachA, attachBToo}, secondNode},
 	"unprotected":       {with(), []*action{createClaim, attachA, unprotectA, detachA}, finalizerRemoved},

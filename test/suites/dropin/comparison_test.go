@@ -26,6 +26,9 @@ const steps = 12
 // restarts are the steps for which all sidecars are killed.
 var restarts = []int{4, 9}
 
+// spareZones has the steps before which the spare node is added, replaced or removed, with its zone from then on.
+var spareZones = map[int]string{2: "c", 3: "d", 6: noZone, 8: "e", 10: "f"}
+
 // lastingAfter is how long a difference must last to count. It is well above the backoff and the wait for a late call.
 const lastingAfter = 10 * callTimeout
 
@@ -52,6 +55,11 @@ func TestSameActionsAsUpstream(t *testing.T) {
 	c.startSidecars()
 	for step := range steps {
 		c.ctx = rig.Context(t, stepTimeout)
+		if zone, moves := spareZones[step]; moves {
+			c.moveSpareNode(zone)
+			// Otherwise only one side might have the change in its cache when the next claim arrives.
+			c.passMarker()
+		}
 		if slices.Contains(restarts, step) {
 			c.killSidecars()
 		}

@@ -121,6 +121,7 @@ func (d *driver) CreateVolume(_ context.Context, req *csi.CreateVolumeRequest) (
 	defer d.mu.Unlock()
 	s, response := d.storages[req.GetParameters()[parameterAccount]], &csi.CreateVolumeResponse{}
 	source := d.volumes[req.GetVolumeContentSource().GetVolume().GetVolumeId()].disk
+	s.lastCreate = req
 	return response, s.call(create, func() error {
 		if source != nil && source.deleted {
 			return status.Error(codes.NotFound, "the data source is deleted")
@@ -157,6 +158,7 @@ func (d *driver) ControllerPublishVolume(_ context.Context, req *csi.ControllerP
 
 func (d *driver) ControllerUnpublishVolume(_ context.Context, req *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
 	return &csi.ControllerUnpublishVolumeResponse{}, d.callOn(req.GetVolumeId(), unpublish, func(s *storage, disk *disk) error {
+		s.lastUnpublish = req
 		s.unpublish(disk, req.GetNodeId())
 		return nil
 	})

@@ -23,7 +23,12 @@ const (
 	sourceDeleted    = "A claim is deleted while it is being cloned"
 	stillReferred    = "Another PersistentVolume or a claim may refer to a released volume"
 	restoredPV       = "A Released PersistentVolume may come from a backup"
+	nodesChanged     = "The nodes and the StorageClass change while CreateVolume has no clear result"
 )
+
+// detachReason begins the row about a field that only our request has. It changes no outcome, so it is no exception.
+// TestOnlyOurDetachHasAReason shows it.
+const detachReason = "A volume is detached"
 
 // exception is a situation in which ha-sidecar departs from the upstream sidecars.
 type exception struct {
@@ -58,6 +63,9 @@ var exceptions = []exception{
 	{stillReferred, func(s *sequence) bool {
 		return after(copyPV)(s) || after(createSuccessor)(s) && s.ours.storage.older != nil
 	}, keepsMore},
+	{nodesChanged, func(s *sequence) bool {
+		return after(replaceClass)(s) && slices.Contains(s.done, createUnavailable) && !s.ours.delayed
+	}, onlyZonesDiffer},
 }
 
 func after(actions ...*action) func(*sequence) bool {
@@ -67,6 +75,14 @@ func after(actions ...*action) func(*sequence) bool {
 func onlyAttachmentsDiffer(o outcomes) bool {
 	o.ours.attachments = o.theirs.attachments
 	return o.ours == o.theirs || keepsMore(o)
+}
+
+func onlyZonesDiffer(o outcomes) bool {
+	for r := range roles {
+		o.ours.volumes[r].Zone = o.theirs.volumes[r].Zone
+		o.ours.volumes[r].Offered = o.theirs.volumes[r].Offered
+	}
+	return o.ours == o.theirs
 }
 
 // keepsMore reports whether ha-sidecar has each volume about which the sides differ, and upstream has deleted it.
@@ -88,7 +104,7 @@ func (o outcomes) volumesDifferOnly(so func(ours, theirs volumeState) bool) bool
 	return o.ours.volumes != o.theirs.volumes
 }
 
-// Each row has a script, which TestSameActionsAsUpstream plays.
+// Each exception has a script, which TestSameActionsAsUpstream plays.
 func TestTheManualListsEachException(t *testing.T) {
 	manual, err := os.ReadFile("../../../docs/sidecar/differences.md")
 	rig.Must(t, err)
@@ -98,6 +114,12 @@ func TestTheManualListsEachException(t *testing.T) {
 			rows = append(rows, strings.TrimPrefix(cells[0], "| "))
 		}
 	}
+	at := slices.IndexFunc(rows, func(row string) bool { return strings.HasPrefix(row, detachReason) })
+	if at < 0 {
+		t.Fatalf("no row of the manual begins with %q", detachReason)
+	}
+	rows = slices.Delete(rows, at, at+1)
+
 	for _, e := range exceptions {
 		situations = append(situations, e.situation)
 	}

@@ -44,6 +44,8 @@ type world struct {
 	t            *testing.T
 	ctx          context.Context
 	ours, theirs side
+	// spareZone is the zone of a node that belongs to no sequence.
+	spareZone string
 }
 
 func startWorld(t *testing.T, change ...func(*rig.Config)) *world {

@@ -28,6 +28,8 @@ type volumeState struct {
 	Zone          string
 	// Of the storage. Both hold if the volume was deleted and made again.
 	Stored, Deleted bool
+	// Offered has the preferred zones of the request that made the volume.
+	Offered string
 }
 
 type attachmentState struct {
@@ -60,6 +62,9 @@ func (u *user) observe() (o outcome) {
 		for r := range roles {
 			o.volumes[r].Stored = u.disk(r) != nil && !u.disk(r).deleted
 			o.volumes[r].Deleted = slices.ContainsFunc(u.storage.replies[u.pvName(r)], func(d *disk) bool { return d.deleted })
+			if d := u.disk(r); d != nil {
+				o.volumes[r].Offered = d.offered
+			}
 		}
 		if d := u.disk(original); d != nil {
 			for n := range nodes {

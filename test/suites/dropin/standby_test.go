@@ -78,13 +78,18 @@ func (w *world) wantUpstreamLeader(pod string) {
 	}
 }
 
-// bindAndAttach creates a claim, and waits until its volume is attached.
-func (u *user) bindAndAttach() {
+// bind creates a claim, and waits until it is bound.
+func (u *user) bind() {
 	u.createClaim(original)
 	u.MustAwait(u.ctx, u.t, u.name()+" is bound", func() bool {
 		v := u.observe().volumes[original]
 		return v.Bound && v.HasPV
 	})
+}
+
+// bindAndAttach creates a claim, and waits until its volume is attached.
+func (u *user) bindAndAttach() {
+	u.bind()
 	u.attach(nodeA)
 	u.MustAwait(u.ctx, u.t, u.name()+" is attached", func() bool { return u.observe().attachments[nodeA].Attached })
 }

@@ -51,6 +51,9 @@ const (
 	unpublish method = "ControllerUnpublishVolume"
 )
 
+// faultText is the message of every fault.
+const faultText = "the storage has a fault"
+
 // fault makes the calls of a method fail, with or without their effect.
 type fault struct {
 	code         codes.Code
@@ -61,6 +64,8 @@ type disk struct {
 	id, zone string
 	size     int64
 	deleted  bool
+	// offered has the preferred zones of the request that made the disk.
+	offered string
 	// nodeIDs have the disk, and detachedFrom have lost it to a call since the last step.
 	nodeIDs, detachedFrom []string
 }
@@ -75,6 +80,9 @@ type storage struct {
 	replies map[string][]*disk
 	// older has data from before the sequence. It is nil unless a parameter can select it.
 	older *disk
+	// lastCreate and lastUnpublish are the latest requests of their kind, or nil.
+	lastCreate    *csi.CreateVolumeRequest
+	lastUnpublish *csi.ControllerUnpublishVolumeRequest
 }
 
 func (s *storage) has(h habit) bool { return slices.Contains(s.habits, h) }
@@ -91,7 +99,7 @@ func (s *storage) call(m method, effect func() error) error {
 	if f.effect {
 		_ = effect() // the fault hides its result
 	}
-	return status.Error(f.code, "the storage has a fault")
+	return status.Error(f.code, faultText)
 }
 
 // create finds or makes the volume of a request. source is nil unless it is a clone.
@@ -133,8 +141,9 @@ func (s *storage) create(req *csi.CreateVolumeRequest, source *disk, newID strin
 
 func (s *storage) newDisk(req *csi.CreateVolumeRequest, source *disk, id string) *disk {
 	d := &disk{id: id, size: req.GetCapacityRange().GetRequiredBytes()}
-	if preferred := req.GetAccessibilityRequirements().GetPreferred(); len(preferred) > 0 {
-		d.zone = preferred[0].GetSegments()[zoneKey]
+	if preferred := zonesOf(req.GetAccessibilityRequirements().GetPreferred()); len(preferred) > 0 {
+		d.zone = preferred[0]
+		d.offered = strings.Join(preferred, ",")
 	}
 	if s.has(roundsUp) {
 		d.size = (d.size + gib - 1) / gib * gib
@@ -143,6 +152,13 @@ func (s *storage) newDisk(req *csi.CreateVolumeRequest, source *disk, id string)
 		d.zone = source.zone
 	}
 	return d
+}
+
+func zonesOf(topologies []*csi.Topology) (zones []string) {
+	for _, topology := range topologies {
+		zones = append(zones, topology.GetSegments()[zoneKey])
+	}
+	return zones
 }
 
 func (s *storage) delete(d *disk) error {

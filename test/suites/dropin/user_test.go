@@ -43,6 +43,9 @@ func (n node) name(sequence string) string { return sequence + "-" + n.zone() }
 func (n node) id() string    { return "machine-" + n.zone() }
 func (n node) newID() string { return "replacement-" + n.zone() }
 
+// noZone is the zone of the spare node while there is none.
+const noZone = ""
+
 // setting is what a sequence begins with.
 type setting struct {
 	habits []habit
@@ -59,6 +62,8 @@ type user struct {
 	storage  *storage
 	// uids are those of the claims that it has created.
 	uids [roles]types.UID
+	// lacksNodeA holds while that node is deleted.
+	lacksNodeA bool
 }
 
 // name is that of the class, and starts those of the other objects without a namespace.
@@ -200,10 +205,38 @@ func (u *user) heal() {
 	u.side.driver.locked(func() { clear(u.storage.faults) })
 }
 
-func (w *world) createNode(name string, n node) {
-	_, err := w.Client.CoreV1().Nodes().Create(w.ctx, &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{zoneKey: n.zone()}}}, metav1.CreateOptions{})
+// deleteNodeA removes the node that both sides share. It is already gone for the second side.
+func (u *user) deleteNodeA() {
+	u.deleteNode(nodeA.name(u.sequence))
+	u.lacksNodeA = true
+}
+
+// addNodeA creates the node again, with its first ID. Both sides share it, so only ours does that.
+func (u *user) addNodeA() {
+	if u.side == u.ours {
+		u.createNode(nodeA.name(u.sequence), nodeA)
+	}
+	u.lacksNodeA = false
+}
+
+func (w *world) createNode(name string, n node) { w.createNodeIn(n.zone(), name, n.id()) }
+
+func (w *world) createNodeIn(zone, name, id string) {
+	_, err := w.Client.CoreV1().Nodes().Create(w.ctx, &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{zoneKey: zone}}}, metav1.CreateOptions{})
 	w.must(err)
-	w.registerDrivers(name, n.id())
+	w.registerDrivers(name, id)
+}
+
+// moveSpareNode deletes the spare node, and creates another in the zone unless that is noZone. A spare node is the only
+// one in its zone, so this changes the topology of every claim with immediate binding.
+func (w *world) moveSpareNode(zone string) {
+	if w.spareZone != noZone {
+		w.deleteNode("spare-" + w.spareZone)
+	}
+	if zone != noZone {
+		w.createNodeIn(zone, "spare-"+zone, "machine-"+zone)
+	}
+	w.spareZone = zone
 }
 
 func (w *world) registerDrivers(name, id string) {
