@@ -1,0 +1,4 @@
+{{/* The controller's ServiceAccount. */}}
+{{- define "example.account" -}}
+{{ .Release.Name }}-controller
+{{- end -}}
