@@ -34,6 +34,8 @@ type Node struct {
 
 	rig   *Rig
 	agent *process.Process
+	// array is set with Config.Arrays.
+	array *process.Process
 	// Monitor is the node monitor, where the chart has one.
 	Monitor *process.Process
 	// drivers are the node services, starting with Driver's.
@@ -89,6 +91,11 @@ func (r *Rig) awaitNodes(ctx context.Context) error {
 func (n *Node) path(suffix string) string { return n.rig.path(n.Name + suffix) }
 
 func (n *Node) start(ctx context.Context) (err error) {
+	if n.rig.cfg.Arrays {
+		if err := n.startArray(ctx); err != nil {
+			return err
+		}
+	}
 	if n.rig.cfg.Installed {
 		return n.StartAgent(ctx)
 	}
@@ -103,6 +110,16 @@ func (n *Node) start(ctx context.Context) (err error) {
 		}
 	}
 	return n.StartAgent(ctx)
+}
+
+// VirtualArrayDir is the hostPath of Config.Arrays. Only below the kubelet's directory does each virtual node have
+// files of its own.
+const VirtualArrayDir = "/var/lib/kubelet/array"
+
+func (n *Node) startArray(ctx context.Context) (err error) {
+	mount := filepath.Join(n.path(""), filepath.Base(VirtualArrayDir))
+	n.array, err = n.rig.start(ctx, n.Name+"-array", "simdriver", "Serving", "array", "--state-dir="+n.rig.StateDir(), "--node-id="+n.Name, "--mount="+mount)
+	return err
 }
 
 // drivers returns the names of the configured drivers.
@@ -211,7 +228,7 @@ func (n *Node) stop() error {
 	if hasPods {
 		errs = append(errs, n.saveLogs())
 	}
-	for _, p := range []*process.Process{n.Monitor, n.agent} {
+	for _, p := range []*process.Process{n.Monitor, n.agent, n.array} {
 		if p != nil {
 			errs = append(errs, p.Stop(stopTimeout))
 		}

@@ -60,6 +60,9 @@ type Config struct {
 	// On virtual nodes, all monitors see the same processes and the same kubelet directory name,
 	// so none reports a fenced volume as gone from its node while another node has the volume mounted.
 	Installed bool
+	// Arrays, with Installed, connects each virtual node to the storage of block volumes, which pods find at the hostPath
+	// VirtualArrayDir. Unlike a directory volume, a block volume stays mounted when the node plugin restarts.
+	Arrays bool
 	// Real is Installed on real nodes. They are in Rig.Machines, and Rig.Nodes is empty.
 	Real bool
 	// ControlPlaneOnNodes, with Real, runs etcd, Kubernetes' components and kube-proxy on each machine, and none
