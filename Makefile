@@ -15,13 +15,14 @@ export MICROMAMBA ?= $(shell command -v micromamba)
 NEWEST_K8S := $(shell awk '$$1 == "k8s.io/kubernetes" {print substr($$2, 2)}' localcluster/go.mod)
 K8S ?= $(if $(MICROMAMBA),1.34.3,$(NEWEST_K8S))
 CONDA_HELM := 4.2.0
+HELM3 := 3.19.0
 ACTIONLINT := 1.7.12
 SYFT := 1.44.0
 COSIGN := 3.0.4
 MOTO := 5.1.22
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
-CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage alerts failures bench-failover bench-nodes bench-placements bench-ordinary bench-monitor demo-real test-real test-chaos bench-power bench-three-machines bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
+CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage alerts failures bench-failover bench-nodes bench-placements bench-ordinary bench-monitor demo-real test-real test-lifecycle test-chaos bench-power bench-three-machines bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
 ifneq ($(CHECKED_GOAL),)
 MISSING := $(shell GO=$(GO) MICROMAMBA='$(MICROMAMBA)' RACE='$(RACE)' ./hack/needs.sh $(CHECKED_GOAL) $(SCENARIO))
 ifneq ($(MISSING),)
@@ -98,6 +99,9 @@ ifneq ($(MICROMAMBA),)
 $(BIN)/helm:
 	@$(call conda,kubernetes-helm=$(CONDA_HELM))
 
+$(BIN)/helm3:
+	@./hack/conda.sh $(BIN)/conda/helm3 kubernetes-helm=$(HELM3) && ln -sf conda/helm3/bin/helm $@
+
 $(BIN)/actionlint:
 	@$(call conda,actionlint=$(ACTIONLINT))
 
@@ -115,6 +119,10 @@ $(BIN)/cosign:
 
 $(BIN)/moto_server:
 	@program=$$(command -v moto_server) || { echo "the agents' tests need moto_server $(MOTO) or micromamba on the PATH"; exit 1; }; mkdir -p $(BIN) && ln -sf "$$program" $@
+
+$(BIN)/helm3:
+	CGO_ENABLED=0 GOBIN=$(CURDIR)/$@.build $(GO) install helm.sh/helm/v3/cmd/helm@v$(HELM3)
+	@mv $@.build/helm $@ && rmdir $@.build
 
 $(BIN)/actionlint:
 	CGO_ENABLED=0 GOBIN=$(CURDIR)/$(BIN) $(GO) install github.com/rhysd/actionlint/cmd/actionlint@v$(ACTIONLINT)
@@ -158,7 +166,7 @@ export RAPID_SEED ?= 1
 # Tests that need root, a cluster or a program in bin/ have this build tag.
 TAG := -tags=integration
 # These suites start control planes. The programs under test are built without the race detector, so the suites are too.
-SUITES := e2e attach provision resize dropin binary compat massfailure killpoints nodemonitor chart mockdriver virtualnode
+SUITES := e2e attach provision resize dropin binary compat massfailure killpoints nodemonitor chart mockdriver lifecycle virtualnode
 # A test with a control plane needs about one core.
 CORES := $(shell getconf _NPROCESSORS_ONLN)
 ONE_PER_CORE := -p 1 -parallel $(CORES)
@@ -237,7 +245,7 @@ integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' 
 	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 2h $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(SUITES:%=-e '/test/suites/%$$'))
 
 .PHONY: e2e
-e2e: $(RIG) $(BIN)/mockdriver $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/prometheus $(BIN)/gotestsum mkfs fence-agents ## The suites on a real control plane; PKGS=./test/suites/e2e TESTFLAGS="-run TestX" (root, /dev/fuse)
+e2e: $(RIG) $(BIN)/helm3 $(BIN)/mockdriver $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/prometheus $(BIN)/gotestsum mkfs fence-agents ## The suites on a real control plane; PKGS=./test/suites/e2e TESTFLAGS="-run TestX" (root, /dev/fuse)
 	CGO_ENABLED=0 $(call report,e2e,testname) $(TAG) -vet=off -count=1 $(ONE_PER_CORE) -timeout 3h $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/suites/%),$(PKGS))
 
 .PHONY: test-agents
@@ -256,6 +264,10 @@ test-bench: $(RIG) $(BIN)/gotestsum ## Tests of test/bench: our caches against K
 .PHONY: compat
 compat: $(RIG) $(UPSTREAM) $(ADDONS) $(BIN)/csi-resizer $(BIN)/snapshot-controller $(RELEASED) $(BIN)/apidiff fence-agents ## Upgrade from each release under load, roll back, and compare API, flags and chart (root, /dev/fuse)
 	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 $(ONE_PER_CORE) -timeout 2h ./test/suites/compat -all
+
+.PHONY: test-lifecycle
+test-lifecycle: kubernetes $(RIG_PROGRAMS) $(BIN)/helm3 $(UPSTREAM) $(BIN)/csi-resizer mkfs ## A year of upgrades and mistakes in a driver with the injected sidecar, with Helm 3 and 4; CASES=helm4/statefulset runs a part (root, /dev/fuse, loop devices)
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -vet=off -count=1 -parallel 2 -timeout 2h -run 'TestAYearInADriversLife/$(CASES)' $(TESTFLAGS) ./test/suites/lifecycle
 
 .PHONY: guards
 guards: mkfs ## Remove each safety guard and check that its test fails, about 35 min; SINCE=main only in changed packages (root, a C compiler)

@@ -32,7 +32,7 @@ esac
 if [ -n "$race" ]; then
   command -v "${CC:-cc}" >/dev/null || command -v gcc >/dev/null || lacks+=("a C compiler, for the race detector: install gcc")
 fi
-if [[ "$target" =~ ^(test-all|smoke|integration|e2e|bench-monitor)$ ]]; then
+if [[ "$target" =~ ^(test-all|smoke|integration|e2e|test-lifecycle|bench-monitor)$ ]]; then
   [ -e /dev/loop-control ] || lacks+=("loop devices: run modprobe loop, or start the container with --privileged")
   # With apt-get, make installs them.
   type mkfs.ext4 mkfs.xfs >/dev/null 2>&1 || command -v apt-get >/dev/null || lacks+=("mkfs.ext4 and mkfs.xfs: install e2fsprogs and xfsprogs")
