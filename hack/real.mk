@@ -90,7 +90,7 @@ demo-real: kubelet $(REAL_RIG) $(BIN)/demo ## Show PostgreSQL on real kubelets t
 	@$(BIN)/demo --scenario=real $(if $(KEEP),--keep)
 
 .PHONY: test-real
-test-real: newest-kubelet $(REAL_RIG) $(POWER_RIG) $(CNPG_RIG) $(IMAGES)/ha-sidecar-ordinary.tar $(BIN)/vcenter $(BIN)/snapshot-controller $(BIN)/gotestsum ## What depends on a kubelet, on real ones; TESTFLAGS="-run TestX" (root, Debian)
+test-real: newest-kubelet $(REAL_RIG) $(POWER_RIG) $(CNPG_RIG) $(IMAGES)/ha-sidecar-ordinary.tar $(BIN)/helm3 $(BIN)/vcenter $(BIN)/snapshot-controller $(BIN)/gotestsum ## What depends on a kubelet, on real ones; TESTFLAGS="-run TestX" (root, Debian)
 	CGO_ENABLED=0 $(call report,real,testname) $(REAL_TAG) -vet=off -count=1 -parallel 3 -timeout 90m ./test/suites/real $(TESTFLAGS)
 
 .PHONY: test-chaos
