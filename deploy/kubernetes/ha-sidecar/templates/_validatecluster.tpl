@@ -7,6 +7,7 @@ read values.yaml, so only these defaults show which of them the user has set. */
     deployment.imageTest.enabled: true
     deployment.imageTest.timeoutSeconds: 180
     deployment.imageTest.args: []
+    serviceAccount.driverWrites: true
     driver.name: ""
     driver.image.repository: ""
     driver.image.tag: ""
