@@ -197,6 +197,7 @@ var scripts = map[string]script{
 	"node-rejected":     {setting{delayed: true}, []*action{createFails, createClaim, unselectNode, heal, idle, selectNodeB}, ""},
 	"class-replaced":    {with(), []*action{createTimesOut, createClaim, replaceClass, heal}, ""},
 	"class-deleted":     {with(), []*action{createTimesOut, createClaim, deleteClass, heal}, ""},
+	"pv-before-claim":   {with(), []*action{createClaim, deletePV, deleteClaim}, ""},
 	"node-back":         {with(), []*action{createClaim, attachA, deleteNodeA, addNodeA, detachA}, ""},
 
 	// The spare node is replaced between the third action and the fourth, and the sidecars restart for the fifth.

@@ -26,9 +26,13 @@ const (
 	nodesChanged     = "The nodes and the StorageClass change while CreateVolume has no clear result"
 )
 
-// detachReason begins the row about a field that only our request has. It changes no outcome, so it is no exception.
-// TestOnlyOurDetachHasAReason shows it.
-const detachReason = "A volume is detached"
+// otherRows of the table excuse no difference in the comparison.
+var otherRows = []string{
+	// Only the request differs. TestOnlyOurDetachHasAReason shows that.
+	"A volume is detached",
+	// Only an older external-provisioner differs. The script pv-before-claim shows that the present one does not.
+	"A PersistentVolume with the policy Delete is deleted before its claim",
+}
 
 // exception is a situation in which ha-sidecar departs from the upstream sidecars.
 type exception struct {
@@ -114,22 +118,17 @@ func TestTheManualListsEachException(t *testing.T) {
 			rows = append(rows, strings.TrimPrefix(cells[0], "| "))
 		}
 	}
-	at := slices.IndexFunc(rows, func(row string) bool { return strings.HasPrefix(row, detachReason) })
-	if at < 0 {
-		t.Fatalf("no row of the manual begins with %q", detachReason)
-	}
-	rows = slices.Delete(rows, at, at+1)
-
 	for _, e := range exceptions {
 		situations = append(situations, e.situation)
 	}
 	for _, s := range scripts {
 		shown = append(shown, s.exception)
 	}
+	want := slices.Concat(situations, otherRows)
 	slices.Sort(rows)
-	slices.Sort(situations)
-	if !slices.Equal(rows, situations) {
-		t.Errorf("the manual has the rows\n%q, want\n%q", rows, situations)
+	slices.Sort(want)
+	if !slices.Equal(rows, want) {
+		t.Errorf("the manual has the rows\n%q, want\n%q", rows, want)
 	}
 	for _, situation := range situations {
 		if !slices.Contains(shown, situation) {
