@@ -9,6 +9,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -19,7 +21,7 @@ type Config struct {
 	// Path of the program, and its arguments.
 	Path string
 	Args []string
-	// Env is added to the caller's environment.
+	// Env is added to the caller's environment, which is passed on without KUBECONFIG.
 	Env []string
 	// Log receives the output; nil discards it.
 	Log io.Writer
@@ -41,7 +43,7 @@ type Process struct {
 func Start(cfg Config) (*Process, error) {
 	p := &Process{name: filepath.Base(cfg.Path), done: make(chan struct{}), output: newOutput(cfg.Log, cfg.ReadyText)}
 	p.cmd = exec.Command(cfg.Path, cfg.Args...) // Stop ends it
-	p.cmd.Env = append(os.Environ(), cfg.Env...)
+	p.cmd.Env = append(inheritedEnv(), cfg.Env...)
 	p.cmd.Stdout, p.cmd.Stderr = p.output, p.output
 	// Grandchildren that live on may hold the pipes open.
 	p.cmd.WaitDelay = time.Second
@@ -53,6 +55,12 @@ func Start(cfg Config) (*Process, error) {
 		return nil, fmt.Errorf("running %s: %w", cfg.Path, err)
 	}
 	return p, nil
+}
+
+// inheritedEnv is the caller's environment without KUBECONFIG. external-provisioner prefers that variable to
+// --kubeconfig, and would act on the developer's own cluster.
+func inheritedEnv() []string {
+	return slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "KUBECONFIG=") })
 }
 
 // run starts the program and waits for its end on one thread: the kernel

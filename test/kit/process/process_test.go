@@ -33,6 +33,15 @@ func TestStopEndsAndIsNoFailure(t *testing.T) {
 	}
 }
 
+func TestProgramDoesNotInheritKubeconfig(t *testing.T) {
+	t.Setenv("KUBECONFIG", "/the/developers/own")
+	p := shell(t, `echo "KUBECONFIG is ${KUBECONFIG-unset}"`, "")
+	<-p.Done()
+	if !strings.Contains(p.Tail(), "KUBECONFIG is unset") {
+		t.Errorf("the program printed %q, want no KUBECONFIG", p.Tail())
+	}
+}
+
 func TestStopKillsWhatDoesNotListen(t *testing.T) {
 	p := shell(t, "trap '' TERM; echo deaf; while :; do sleep 100; done", "deaf")
 	<-p.Ready()
