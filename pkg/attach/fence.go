@@ -127,6 +127,7 @@ func (c *Controller) fenceLocked(ctx context.Context, lock *keyLock, va *storage
 		}
 	}
 	lock.step.fenced = true
+	lock.step.ofFence = va
 	return c.unpublish(ctx, lock)
 }
 

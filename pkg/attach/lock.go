@@ -48,6 +48,8 @@ type step struct {
 	exclusive bool
 	// fenced: the key is Fenced, or one of its VolumeAttachments has a fence record.
 	fenced bool
+	// ofFence is the VolumeAttachment that Fence was called with. Such a step has no va.
+	ofFence *storagev1.VolumeAttachment
 	// finalizerRemoved: the key has outlived its VolumeAttachments, so our finalizer was removed
 	// externally. It is false while a publish is uncertain.
 	finalizerRemoved bool

@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -45,12 +46,14 @@ func (c *Controller) reasonToUnpublish(ctx context.Context, s step, nodeID strin
 
 // reasonShownBy derives the reason from a Node, which is nil if it was deleted.
 func (c *Controller) reasonShownBy(node *v1.Node, s step, nodeID string) csi.ControllerUnpublishVolumeRequest_Reason {
-	// A deleted Node says nothing about its machine, and neither does a new Node of the same name.
-	if node == nil {
+	// A deleted Node says nothing about its machine, and neither does a new Node of the same name. Only the
+	// VolumeAttachment shows that a Node is not new.
+	va := cmp.Or(s.va, s.ofFence)
+	if node == nil || va == nil {
 		return reasonMayStillWrite
 	}
 	hasOtherID := s.facts.nodeID != "" && s.facts.nodeID != nodeID
-	isNewer := s.va != nil && node.CreationTimestamp.After(s.va.CreationTimestamp.Time)
+	isNewer := node.CreationTimestamp.After(va.CreationTimestamp.Time)
 	if hasOtherID || isNewer {
 		return reasonMayStillWrite
 	}
