@@ -68,7 +68,7 @@ func (c *Client) ListsHealth() bool { return c.Capabilities().dialect().lists }
 //
 // Each page has its own deadline, and an endless list is cut off. A volume without a usable reply
 // has no reading, and makes the sweep incomplete. One that the driver is asked for and does not know is
-// inaccessible. Sweep returns an error only if it has no readings; otherwise it logs the error.
+// degraded. Sweep returns an error only if it has no readings; otherwise it logs the error.
 func (c *Client) Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {
 	s, err := c.acquire("Sweep")
 	if err != nil {
@@ -93,11 +93,16 @@ func (c *Client) Sweep(ctx context.Context, handles []volume.Handle) (volume.Swe
 	return sweep, nil
 }
 
-// notFound is the condition of a volume that the driver does not know. No node can use it, so no pod is moved for it.
-var notFound = volume.Condition{
-	Kind: volume.Inaccessible, Reason: "VolumeNotFound",
-	Message: "the driver does not know the volume (NOT_FOUND); it may have been deleted at the storage system",
-}
+// The conditions of a volume that the driver does not know. No pod is moved for either.
+var (
+	// notFound is for a volume that the driver has reported as failing before.
+	notFound = volume.Condition{Kind: volume.Inaccessible, Reason: "VolumeNotFound", Message: notFoundMessage}
+	// notKnown is for any other. These calls have no secrets, so a driver may not find a volume that works. As
+	// inaccessible, that volume would keep its pod on a dead node.
+	notKnown = volume.Condition{Kind: volume.Degraded, Reason: "VolumeNotFound", Message: notFoundMessage}
+)
+
+const notFoundMessage = "the driver does not know the volume (NOT_FOUND); it may have been deleted at the storage system"
 
 // healthCall names a call for volume health, and the capability that announces it.
 type healthCall struct{ capability, method string }
@@ -110,7 +115,7 @@ func (c *Client) askEach(ctx context.Context, call healthCall, handles []volume.
 		c.metrics.probe(call.method, c.cfg.Clock.Since(started), err)
 
 		if hasCode(err, codes.NotFound) {
-			into.add(string(h), started, []volume.Condition{notFound})
+			into.add(string(h), started, []volume.Condition{into.ifNotFound})
 		}
 		return err
 	}
@@ -150,6 +155,8 @@ type collection struct {
 	counter *metrics.CounterVec
 	// wanted is nil to keep all volumes.
 	wanted sets.Set[volume.Handle]
+	// ifNotFound is the condition of a volume for which the driver answers NotFound.
+	ifNotFound volume.Condition
 
 	mu       sync.Mutex
 	readings []volume.Reading
@@ -158,7 +165,7 @@ type collection struct {
 }
 
 func newCollection(handles []volume.Handle, counter *metrics.CounterVec) *collection {
-	b := &collection{counter: counter, index: map[volume.Handle]int{}}
+	b := &collection{counter: counter, ifNotFound: notKnown, index: map[volume.Handle]int{}}
 	if len(handles) > 0 {
 		b.wanted = sets.New(handles...)
 	}

@@ -116,7 +116,7 @@ func TestGetOfA112Driver(t *testing.T) {
 		}
 	})
 	wantSweep(t, mustSweep(t, c, "bad", "fine", "gone"), volume.Sweep{Complete: true, Readings: []volume.Reading{
-		reading("bad", volume.Condition{Kind: volume.Abnormal, Message: "ill"}), reading("fine"), reading("gone", notFound),
+		reading("bad", volume.Condition{Kind: volume.Abnormal, Message: "ill"}), reading("fine"), reading("gone", notKnown),
 	}})
 	wantSweep(t, mustSweep(t, c, "fine", "silent", "bare", "other", "nothing"), volume.Sweep{Skipped: 4, Readings: []volume.Reading{reading("fine")}})
 }

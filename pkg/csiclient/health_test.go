@@ -184,9 +184,9 @@ func TestGetHealth(t *testing.T) {
 		}
 		return replies[id], nil
 	})
-	wantSweep(t, mustSweep(t, c, "ok", "bad", "gone"), volume.Sweep{Complete: true, Readings: []volume.Reading{adverseReading("bad"), reading("gone", notFound), reading("ok")}})
+	wantSweep(t, mustSweep(t, c, "ok", "bad", "gone"), volume.Sweep{Complete: true, Readings: []volume.Reading{adverseReading("bad"), reading("gone", notKnown), reading("ok")}})
 
-	wantSweep(t, mustSweep(t, c, "ok", "fails", "empty", "blank", "mixed", "gone"), volume.Sweep{Skipped: 3, Readings: []volume.Reading{reading("gone", notFound), reading("ok")}})
+	wantSweep(t, mustSweep(t, c, "ok", "fails", "empty", "blank", "mixed", "gone"), volume.Sweep{Skipped: 3, Readings: []volume.Reading{reading("gone", notKnown), reading("ok")}})
 
 	if _, err := sweep(t, c, "fails", "empty"); err == nil || !strings.Contains(err.Error(), "2 of 2 volumes gave no answer") {
 		t.Errorf("Sweep without any answer = %v, want it to count them", err)

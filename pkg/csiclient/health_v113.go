@@ -50,6 +50,7 @@ func (c *Client) VolumeHealth(ctx context.Context, handles []volume.Handle) (vol
 		return volume.Sweep{}, volume.ErrNoHealth
 	}
 	into := newCollection(handles, c.metrics.skipped)
+	into.ifNotFound = notFound
 	err = getHealth(ctx, c, s, handles, into)
 	sweep := into.result()
 	sweep.Complete = err == nil

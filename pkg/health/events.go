@@ -196,15 +196,23 @@ func (m *Monitor) report(ctx context.Context, change transition) {
 	}
 }
 
+// maxRepeatsAtOnce leaves room in the recorder's queue for the events of a failover.
+const maxRepeatsAtOnce = 50
+
 // repeatEvents records the event of each lasting failure again, before the API server drops the last one.
 func (m *Monitor) repeatEvents() {
+	repeated := 0
 	for _, s := range m.Statuses() {
+		if repeated == maxRepeatsAtOnce {
+			return
+		}
 		if _, wasReported := m.eventReporter.reported.Last(s.Key); !wasReported {
 			continue
 		}
 
 		if event, isDue := m.eventReporter.eventFor(transition{from: s, to: s}, m.cfg.Clock.Now()); isDue {
 			m.recordOnClaims(s.Key.Handle, event)
+			repeated++
 		}
 	}
 }
