@@ -130,7 +130,7 @@ monitoring:
     labels: {}
     # -- Time between scrapes. Empty: 30s.
     interval: ""
-    # -- Labels of the pods that have the ha-sidecar container. Required with deployment.create=false.
+    # -- Labels of the pods that have the ha-sidecar container. Required with deployment.create=false, unless inject has found them.
     selector: {}
     # -- Labels of the pods that have the node monitor. Required with nodeMonitor.createDaemonSet=false.
     nodeMonitorSelector: {}
@@ -185,6 +185,9 @@ deployment:
   create: true
   # -- Set by "kubectl ha-sidecar inject", which writes the container. The roles then cover all controllers.
   injected: false
+  # -- The pull secrets of the driver's pod, and its labels as "a=b,c=d". inject sets them.
+  imagePullSecrets: []
+  selector: ""
   # With injected, Helm first runs ha-sidecar's image once, and fails if that does not work.
   imageTest:
     # -- Set false if the nodes can pull the image only once the driver's chart has created a Secret.

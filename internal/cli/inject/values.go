@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"sigs.k8s.io/yaml"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
@@ -23,7 +24,10 @@ type values struct {
 		Create    bool   `json:"create"`
 		Injected  bool   `json:"injected"`
 		Namespace string `json:"namespace,omitempty"`
-		ImageTest struct {
+		// Selector is a text, because Helm would merge a map with the earlier one.
+		Selector         string                    `json:"selector"`
+		ImagePullSecrets []v1.LocalObjectReference `json:"imagePullSecrets"`
+		ImageTest        struct {
 			Args []string `json:"args"`
 		} `json:"imageTest"`
 	} `json:"deployment"`
@@ -44,8 +48,7 @@ type values struct {
 		Controllers []string `json:"controllers"`
 		HTTPPort    int32    `json:"httpPort,omitempty"`
 	} `json:"sidecar"`
-	ImagePullSecrets []v1.LocalObjectReference `json:"imagePullSecrets,omitempty"`
-	Failover         struct {
+	Failover struct {
 		Mode  string `json:"mode"`
 		Fence string `json:"fence"`
 		Scope string `json:"scope"`
@@ -56,11 +59,6 @@ type values struct {
 		} `json:"nodeDeployment"`
 	} `json:"provisioner"`
 	NodeMonitor nodeMonitorValues `json:"nodeMonitor,omitzero"`
-	Monitoring  struct {
-		PodMonitor struct {
-			Selector map[string]string `json:"selector"`
-		} `json:"podMonitor"`
-	} `json:"monitoring,omitzero"`
 }
 
 type nodeMonitorValues struct {
@@ -73,6 +71,7 @@ func (p *plan) values() (v values) {
 	v.Deployment.Injected = true
 	v.Deployment.Namespace = p.namespace
 	v.Deployment.ImageTest.Args = p.flags.withoutVariables().args()
+	v.Deployment.ImagePullSecrets = append([]v1.LocalObjectReference{}, p.target.pod().ImagePullSecrets...)
 	v.Driver.Name = p.driver
 
 	v.ServiceAccount.Name = p.target.account()
@@ -81,7 +80,6 @@ func (p *plan) values() (v values) {
 	v.Sidecar.Image.Repository, v.Sidecar.Image.Tag, v.Sidecar.Image.Digest = release.SplitImage(p.image)
 	v.Sidecar.Controllers = strings.Split(p.flags.valueOr("controllers", "*"), ",")
 	v.Sidecar.HTTPPort = p.flags.port()
-	v.ImagePullSecrets = p.target.pod().ImagePullSecrets
 	v.Provisioner.NodeDeployment.Enabled = p.flags.isOn("node-deployment")
 
 	v.Failover.Mode = p.flags.valueOr("failover-mode", "observe")
@@ -90,7 +88,7 @@ func (p *plan) values() (v values) {
 	v.NodeMonitor = p.nodeMonitorValues()
 
 	if selector := p.target.Spec.Selector; selector != nil {
-		v.Monitoring.PodMonitor.Selector = selector.MatchLabels
+		v.Deployment.Selector = labels.Set(selector.MatchLabels).String()
 	}
 	return v
 }

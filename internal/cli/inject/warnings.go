@@ -13,7 +13,15 @@ import (
 
 // describeWarnings returns what the change can break, and what would make it useless.
 func (p *plan) describeWarnings() []string {
-	return slices.Concat(p.warnOfRestarts(), p.warnOfOldProvisioner(), p.warnOfCutDrain(), p.warnOfUselessFailover())
+	return slices.Concat(p.warnOfKeptMode(), p.warnOfRestarts(), p.warnOfOldProvisioner(), p.warnOfCutDrain(), p.warnOfUselessFailover())
+}
+
+// warnOfKeptMode is for the output of helm get manifest. The post-renderer gets the vendor's manifests instead.
+func (p *plan) warnOfKeptMode() []string {
+	if _, given := p.options.flags["failover-mode"]; given || !p.enforces() {
+		return nil
+	}
+	return []string{"The input enforces, and that stays. A post-renderer keeps no flag: give it --mode=enforce and all others again, or it only observes."}
 }
 
 func (p *plan) warnOfRestarts() (lines []string) {

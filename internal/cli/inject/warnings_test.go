@@ -67,6 +67,7 @@ func TestWhatIsUselessForADriverIsSaid(t *testing.T) {
 	for _, c := range []struct{ input, args, want string }{
 		{controller, "--driver=a.example.com --mode=enforce", "no pod moves without one"},
 		{driverWith("csi-attacher"), "--mode=enforce", "!Warnings"},
+		{inject(t, driverWith("csi-attacher"), "--mode=enforce"), "-o=values", "A post-renderer keeps no flag"},
 		{csiDriver("topolvm.io") + controller, "", "so no pod can move"},
 		{csiDriver("driver.longhorn.io") + controller, "", "node-down-pod-deletion-policy"},
 		{csiDriver("ebs.csi.aws.com") + controller, "--fence=detach", "moves no pod off a machine that still runs"},

@@ -3,16 +3,20 @@
 package chart
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	gocmp "github.com/google/go-cmp/cmp"
 	batchv1 "k8s.io/api/batch/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/testcluster"
 )
 
 // injectedValues are like those that inject writes.
@@ -62,8 +66,9 @@ func TestRolesOfAnInjectedSidecarDoNotDependOnItsControllers(t *testing.T) {
 
 // Helm's --reset-then-reuse-values puts the new values on top of the release's earlier ones.
 func TestNewValuesOfInjectKeepTheUsersAndReplaceItsOwn(t *testing.T) {
-	const ofUser = "{rbac: {admissionPolicy: false}, nodeMonitor: {enabled: false}, monitoring: {prometheusRule: {enabled: true}}}"
-	earlier := injected(t, diskDriver(t), "-o=values", "--mode=enforce", "--fence=detach", "--arg=--failover-scope=opt-in", "--image=old@"+digest)
+	const ofUser = "{rbac: {admissionPolicy: false}, nodeMonitor: {enabled: false}, monitoring: {podMonitor: {enabled: true}}, imagePullSecrets: [{name: mine}]}"
+	oldVersion := strings.ReplaceAll(diskDriver(t), "{app: disk-controller}", "{component: controller}")
+	earlier := injected(t, oldVersion, "-o=values", "--mode=enforce", "--fence=detach", "--arg=--failover-scope=opt-in", "--image=old@"+digest)
 	later := injected(t, diskDriver(t), "-o=values")
 
 	if diff := gocmp.Diff(renderWithValues(t, later, ofUser), renderWithValues(t, earlier, ofUser, later)); diff != "" {
@@ -123,4 +128,33 @@ func TestWarningFiresIfTheChartSaysEnforceAndNothingEnforces(t *testing.T) {
 
 	tests := map[string]any{"rule_files": []string{"rules.yaml"}, "tests": []map[string]any{scenario("enforce", 0), scenario("observe", 1)}}
 	promtool(t, map[string]any{"rules.yaml": rules, "tests.yaml": tests}, "test rules tests.yaml")
+}
+
+func TestWayBackRemovesTheFinalizerFromTheDriversVolumesAlone(t *testing.T) {
+	const volume = `---
+{apiVersion: v1, kind: PersistentVolume, metadata: {name: %s, finalizers: [example.com/other, external-provisioner.volume.kubernetes.io/finalizer]},
+ spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], csi: {driver: %s, volumeHandle: h}}}
+`
+	page, err := os.ReadFile("../../../docs/sidecar/install.md")
+	must(t, err)
+	command := regexp.MustCompile(`(?m)^kubectl get pv .*\n.*`).Find(page)
+	kubectl, err := rig.Program("kubernetes/kubectl")
+	must(t, err)
+
+	cluster, err := testcluster.Start(t.Context(), testcluster.Config{Without: []string{"kube-controller-manager", "kube-scheduler"}})
+	must(t, err)
+	t.Cleanup(func() { must(t, cluster.Stop()) })
+	t.Setenv("KUBECONFIG", cluster.Kubeconfig())
+	t.Setenv("PATH", filepath.Dir(kubectl)+":"+os.Getenv("PATH"))
+	volumes := fmt.Sprintf(volume+volume+volume, "a", "nfs.csi.k8s.io", "b", "nfs.csi.k8s.io", "c", "other.example.com")
+	pipe(t, volumes, "kubernetes/kubectl", "create", "--filename=-")
+
+	if out, err := exec.CommandContext(t.Context(), "sh", "-c", string(command)).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+
+	left := pipe(t, "", "kubernetes/kubectl", "get", "pv", "--output=jsonpath={.items[*].metadata.finalizers}")
+	if strings.Count(left, "external-provisioner") != 1 || strings.Count(left, "example.com/other") != 3 {
+		t.Errorf("the finalizers are %s", left)
+	}
 }

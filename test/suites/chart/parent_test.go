@@ -53,7 +53,7 @@ func includedContainer(t *testing.T, lines string, values ...string) v1.Containe
 
 func TestSubchartRendersNothingWhileItsSwitchIsOff(t *testing.T) {
 	chart := chartWithSwitch(t, includeWith(parentSettings+parentArgs))
-	for _, values := range [][]string{nil, {"haSidecar.enabled=false", "haSidecar.nodeMonitor.enabled=true", "haSidecar." + alertsOn}} {
+	for _, values := range [][]string{nil, {"haSidecar.nodeMonitor=null"}, {"haSidecar.enabled=false", "haSidecar.nodeMonitor.enabled=true", "haSidecar." + alertsOn}} {
 		if got := kinds(render(t, chart, values...)); !slices.Equal(got, []string{"Pod controller"}) {
 			t.Errorf("with %q, the chart renders %q", values, got)
 		}
@@ -124,12 +124,19 @@ func TestIncludeFromInjectKeepsTheFlagsOfTheSidecars(t *testing.T) {
 }
 
 func TestUsersFlagsForEachSidecarWinOverTheParents(t *testing.T) {
-	const extra = ` "extraArgs" (dict "provisioner" (list "--timeout" "9s" "--strict-topology") "attacher" (list "--timeout=8s" "--metrics-address=:9001") "resizer" nil)`
+	const extra = ` "extraArgs" (dict "provisioner" (list "--timeout" "9s" "--strict-topology") "attacher" (list "--timeout=8s" "--metrics-address=:9001" "--stderrthreshold=0") "resizer" nil)`
 	args := includedContainer(t, includeWith(parentSettings+parentArgs+extra), "haSidecar.sidecar.extraArgs={--attacher-timeout=7s}").Args
 
-	got := slices.DeleteFunc(args, func(arg string) bool { return !strings.Contains(arg, "timeout") && !strings.Contains(arg, "topology") })
+	got := args[slices.Index(args, "--v=2")+1:]
 	if want := []string{"--provisioner-timeout=9s", "--strict-topology", "--attacher-timeout=7s"}; !slices.Equal(got, want) {
 		t.Errorf("the flags are %q, want %q", got, want)
+	}
+}
+
+func TestUsersTimeoutReplacesThatOfEachController(t *testing.T) {
+	args := includedContainer(t, includeWith(parentSettings+parentArgs), "haSidecar.sidecar.extraArgs={--timeout=5m}").Args
+	if !slices.Contains(args, "--timeout=5m") || slices.Contains(args, "--provisioner-timeout=1m") {
+		t.Errorf("the flags are %q", args)
 	}
 }
 
@@ -141,6 +148,7 @@ func TestWrongIncludeIsRefusedByName(t *testing.T) {
 		{includeWith(parentSettings + parentArgs + ` "socket" "/csi/csi.sock"`), "the name of the pod's volume"},
 		{includeWith(parentSettings + ` "args" (list (printf "--default-fstype=%s" .Values.missing))`), "printf got no value"},
 		{includeWith(parentSettings + ` "args" (list "--failover-mode=enforce")`), "set failover.mode instead"},
+		{`{{- include "ha-sidecar.container" . }}`, "driver.name is required"},
 		{`{{- include "ha-sidecar.objects" $ }}` + includeWith(parentSettings+parentArgs), "must come after"},
 	} {
 		if out, err := template(t, chartWithSwitch(t, c.lines), switchedOn...); err == nil || !strings.Contains(out, c.want) {

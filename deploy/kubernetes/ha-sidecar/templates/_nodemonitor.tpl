@@ -1,11 +1,19 @@
 {{/* "true" if the node monitor runs. Without a driver to ask, nothing else finds a failed volume. */}}
 {{- define "ha-sidecar.nodeMonitorEnabled" -}}
 {{- if kindIs "invalid" (.Values.nodeMonitor).enabled -}}
-{{- $movesPods := and (include "ha-sidecar.runs" (dict "root" . "name" "failover")) (include "ha-sidecar.runs" (dict "root" . "name" "attacher")) -}}
-{{- if or (include "ha-sidecar.cluster" .) (and .Values.deployment.injected $movesPods) }}true{{ end -}}
+{{- if not (.Values.deployment).injected -}}
+{{- include "ha-sidecar.cluster" . -}}
+{{- else if include "ha-sidecar.runs" (dict "root" . "name" "failover") -}}
+{{- include "ha-sidecar.runs" (dict "root" . "name" "attacher") -}}
+{{- end -}}
 {{- else if .Values.nodeMonitor.enabled -}}
 true
 {{- end -}}
+{{- end -}}
+
+{{/* The start of the monitors' label app.kubernetes.io/name. One release may have the charts of several drivers. */}}
+{{- define "ha-sidecar.nodeMonitorApp" -}}
+{{- if hasKey . "fromParent" }}{{ trunc 50 .Values.fullnameOverride }}{{ else }}{{ .Chart.Name }}{{ end -}}
 {{- end -}}
 
 {{/* The ServiceAccount of the pods that have the node monitor. */}}

@@ -13,11 +13,9 @@ nothing at first. The parent passes its settings to ha-sidecar.sidecar, and ha-s
 {{- define "ha-sidecar.renderNothing" -}}
 {{- $values := toJson .Values | fromJson -}}
 {{- $_ := set . "userValues" (deepCopy $values) -}}
-{{- range list "deployment" "rbac" "serviceAccount" }}{{ $_ := set (get $values .) "create" false }}{{ end -}}
-{{- $_ = set $values.serviceAccount "name" "none" -}}
-{{- $_ = set $values.driver "name" "none" -}}
-{{- $_ = set $values.driver "createCSIDriver" false -}}
-{{- $_ = set $values.nodeMonitor "enabled" false -}}
+{{- $off := dict "deployment" (dict "create" false) "rbac" (dict "create" false) "serviceAccount" (dict "create" false "name" "none")
+  "driver" (dict "name" "none" "createCSIDriver" false) "nodeMonitor" (dict "enabled" false) -}}
+{{- $values = mergeOverwrite $values $off -}}
 {{- $_ = unset $values "monitoring" -}}
 {{- $_ = set . "Values" $values -}}
 {{- end -}}
@@ -56,10 +54,10 @@ nothing at first. The parent passes its settings to ha-sidecar.sidecar, and ha-s
 {{- $_ = set $values.nodeMonitor "kubeletDir" .kubeletDir -}}
 {{- end -}}
 {{- $secrets := list -}}
-{{- range $values.imagePullSecrets | default .imagePullSecrets -}}
+{{- range .imagePullSecrets -}}
 {{- $secrets = append $secrets (ternary (dict "name" .) . (kindIs "string" .)) -}}
 {{- end -}}
-{{- $_ = set $values "imagePullSecrets" $secrets -}}
+{{- $_ = set $values.deployment "imagePullSecrets" $secrets -}}
 {{- $_ = set $values "fullnameOverride" ($values.fullnameOverride | default (include "ha-sidecar.nameInParent" .root)) -}}
 {{- $_ = required (printf "%s.sidecar.image.repository is required: ha-sidecar's image in your registry" $self.Chart.Name) $values.sidecar.image.repository -}}
 {{- $args := concat .args (include "ha-sidecar.translateExtraArgs" (.extraArgs | default dict) | fromJsonArray) -}}
@@ -76,7 +74,7 @@ nothing at first. The parent passes its settings to ha-sidecar.sidecar, and ha-s
 {{/* The prefix of our objects' names. It has the parent's name, because one release may have the charts of several drivers. */}}
 {{- define "ha-sidecar.nameInParent" -}}
 {{- $chart := .Chart.Name | lower | replace "_" "-" -}}
-{{- $name := ternary .Release.Name (printf "%s-%s" .Release.Name $chart) (contains $chart .Release.Name) -}}
+{{- $name := ternary .Release.Name (printf "%s-%s" .Release.Name $chart) (eq $chart .Release.Name) -}}
 {{- if gt (len $name) 41 }}{{ $name = printf "%s-%s" (trunc 34 $name) (sha256sum $name | trunc 6) }}{{ end -}}
 {{- $name }}-ha-sidecar
 {{- end -}}
@@ -106,6 +104,8 @@ its controller, as in inject. A flag of the whole process is left out: one sidec
 {{- $calls := list "timeout" "worker-threads" "retry-interval-start" "retry-interval-max" -}}
 {{- $prefixed := dict "provisioner" (append $calls "default-fstype") "attacher" (append $calls "default-fstype")
   "resizer" (append $calls "feature-gates") "snapshotter" (append $calls "extra-create-metadata") -}}
+{{- $ofKlog := "v|vmodule|.*stderr.*|log-.*|.*-headers?|one-output" -}}
+{{- $ofProcess := printf "^(kube-api-(qps|burst)|http-endpoint|metrics-(address|path)|leader-election.*|%s)$" $ofKlog -}}
 {{- $translated := list -}}
 {{- range $controller, $args := . -}}
 {{- if not (hasKey $prefixed $controller) -}}
@@ -113,10 +113,11 @@ its controller, as in inject. A flag of the whole process is left out: one sidec
 {{- end -}}
 {{- range $arg := include "ha-sidecar.joinedArgs" ($args | default list | compact) | fromJsonArray -}}
 {{- $arg = regexReplaceAll "^--?workers=" $arg "--worker-threads=" -}}
+{{- $arg = regexReplaceAll "^--?resize-timeout=" $arg "--timeout=" -}}
 {{- $flag := regexFind "^[^=]*" $arg | trimAll "-" -}}
 {{- if has $flag (get $prefixed $controller) -}}
 {{- $translated = append $translated (regexReplaceAll "^--?" $arg (printf "--%s-" $controller)) -}}
-{{- else if not (regexMatch "^(kube-api-(qps|burst)|http-endpoint|metrics-(address|path)|leader-election.*|v)$" $flag) -}}
+{{- else if not (regexMatch $ofProcess (replace "_" "-" $flag)) -}}
 {{- $translated = append $translated $arg -}}
 {{- end -}}
 {{- end -}}
@@ -138,6 +139,9 @@ before sidecar.extraArgs, unless the user has the same flag there. Of a repeated
 {{- $flag := regexFind "^[^=]*" $arg | trimAll "-" -}}
 {{- $value := ternary (regexReplaceAll "^[^=]*=" $arg "") "true" (contains "=" $arg) -}}
 {{- $isOn := has (lower $value) (list "1" "t" "true") -}}
+{{- /* The user's --timeout must also replace --provisioner-timeout, which would win over it. */ -}}
+{{- $shared := regexReplaceAll "^(provisioner|attacher|resizer|snapshotter)-(timeout|worker-threads|retry-.*|default-fstype)$" $flag "${2}" -}}
+{{- $overriddenBy := printf "%s|%s" (regexQuoteMeta $flag) (regexQuoteMeta $shared) -}}
 {{- if contains "%!" $arg -}}
 {{- fail (printf "ha-sidecar.sidecar has the flag %s, for which printf got no value or another type: use print, and leave out a flag without a value" $arg) -}}
 {{- else if eq $flag "controllers" -}}
@@ -150,7 +154,7 @@ before sidecar.extraArgs, unless the user has the same flag there. Of a repeated
 {{- $_ := set $values.provisioner.nodeDeployment "enabled" $isOn -}}
 {{- else if eq $flag "http-endpoint" -}}
 {{- if eq (int $values.sidecar.httpPort) 8080 }}{{ $_ := set $values.sidecar "httpPort" (regexFind "[0-9]+$" $value | int) }}{{ end -}}
-{{- else if or (hasSuffix "feature-gates" $flag) (not (regexMatch (printf "(^| )--?%s([= ]|$)" (regexQuoteMeta $flag)) (join " " $ofUser))) -}}
+{{- else if or (hasSuffix "feature-gates" $flag) (not (regexMatch (printf "(^| )--?(%s)([= ]|$)" $overriddenBy) (join " " $ofUser))) -}}
 {{- if and (hasSuffix "feature-gates" $flag) (hasKey $others $flag) }}{{ $arg = printf "%s,%s" (get $others $flag) $value }}{{ end -}}
 {{- $_ := set $others $flag $arg -}}
 {{- end -}}

@@ -1,6 +1,9 @@
 {{/* Rejects values that ha-sidecar would reject or lack the permissions for. Failing the install is
 better than a container that does not start and attaches nothing. */}}
 {{- define "ha-sidecar.validate" -}}
+{{- if hasKey . "userValues" -}}
+{{- fail "driver.name is required: the name that the driver's GetPluginInfo returns. Or include ha-sidecar.sidecar, which takes it as an argument" -}}
+{{- end -}}
 {{- if include "ha-sidecar.cluster" . -}}
 {{- /* First, so that no check below asks for another value that has no effect. */ -}}
 {{- include "ha-sidecar.validateCluster" . -}}

@@ -4,6 +4,8 @@ read values.yaml, so only these defaults show which of them the user has set. */
 - remedy: this release runs no driver; keep the driver's own installation, and name drivers in cluster.drivers
   defaults:
     deployment.injected: false
+    deployment.imagePullSecrets: []
+    deployment.selector: ""
     deployment.imageTest.enabled: true
     deployment.imageTest.timeoutSeconds: 180
     deployment.imageTest.args: []

@@ -4,16 +4,10 @@ cannot be pulled, or that does not know a flag, would take the driver down. Helm
 */}}
 {{- $test := .Values.deployment.imageTest | default dict }}
 {{- if and .Values.deployment.injected (ne (toString $test.enabled) "false") }}
-{{- $account := include "ha-sidecar.serviceAccountName" . }}
-{{- $driverPod := dict }}
-{{- range $pod := (lookup "v1" "Pod" .Release.Namespace "").items }}
-{{- $isLinux := ne (dig "nodeSelector" "kubernetes.io/os" "" $pod.spec) "windows" }}
-{{- if and (eq (toString $pod.spec.serviceAccountName) $account) $isLinux (not $pod.metadata.deletionTimestamp) }}
-{{- range ($pod.status).conditions }}
-{{- if and (eq .type "Ready") (eq .status "True") }}{{ $driverPod = $pod }}{{ end }}
-{{- end }}
-{{- end }}
-{{- end }}
+{{- $image := include "ha-sidecar.image" (dict "image" .Values.sidecar.image "tag" .Chart.AppVersion "name" "sidecar.image") }}
+{{- $args := $test.args | default list }}
+{{- if not (include "ha-sidecar.imageRuns" (dict "namespace" .Release.Namespace "image" $image "args" $args)) }}
+{{- $driverPods := include "ha-sidecar.readyPodsOfDriver" . | fromJsonArray }}
 {{- $annotations := dict "helm.sh/hook" "pre-install,pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
 apiVersion: batch/v1
 kind: Job
@@ -33,25 +27,31 @@ spec:
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
-      {{- if $driverPod }}
-      # A node on which the driver works, and the account that may have its pull secrets.
-      nodeName: {{ quote $driverPod.spec.nodeName }}
-      serviceAccountName: {{ quote $account }}
-      tolerations: [{operator: Exists}]
-      {{- else }}
-      nodeSelector: {{ merge dict (.Values.nodeSelector | default dict) (dict "kubernetes.io/os" "linux") | toJson }}
       {{- $usual := list (dict "key" "node-role.kubernetes.io/control-plane" "operator" "Exists") (dict "key" "CriticalAddonsOnly" "operator" "Exists") }}
-      tolerations: {{ concat (.Values.tolerations | default list) $usual | toJson }}
+      {{- $placement := first $driverPods | default (dict "nodeSelector" .Values.nodeSelector "tolerations" (concat (.Values.tolerations | default list) $usual)) }}
+      nodeSelector: {{ merge dict ($placement.nodeSelector | default dict) (dict "kubernetes.io/os" "linux") | toJson }}
+      tolerations: {{ $placement.tolerations | default list | toJson }}
+      {{- with $driverPods }}
+      # The account may have pull secrets.
+      serviceAccountName: {{ include "ha-sidecar.serviceAccountName" $ }}
+      # The driver's tolerations may also admit a dead node.
+      affinity:
+        nodeAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            {{- range slice . 0 (min 10 (len .) | int) }}
+            - {weight: 100, preference: {matchFields: [{key: metadata.name, operator: In, values: [{{ quote .nodeName }}]}]}}
+            {{- end }}
       {{- end }}
-      {{- with .Values.imagePullSecrets }}
+      {{- with .Values.deployment.imagePullSecrets }}
+      # Only those that the driver's pod has too.
       imagePullSecrets: {{ toJson . }}
       {{- end }}
       containers:
         - name: image-test
-          image: {{ include "ha-sidecar.image" (dict "image" .Values.sidecar.image "tag" .Chart.AppVersion "name" "sidecar.image") }}
+          image: {{ $image }}
           imagePullPolicy: {{ .Values.sidecar.image.pullPolicy }}
           # With --help, ha-sidecar reads its flags and exits.
-          args: {{ append ($test.args | default list) "--help" | toJson }}
+          args: {{ append $args "--help" | toJson }}
           resources: {{ toJson .Values.sidecar.resources }}
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -63,4 +63,5 @@ spec:
             capabilities: {drop: [ALL]}
             readOnlyRootFilesystem: true
             seccompProfile: {type: RuntimeDefault}
+{{- end }}
 {{- end }}

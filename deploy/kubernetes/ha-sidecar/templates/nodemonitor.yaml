@@ -1,5 +1,5 @@
 {{- if and (include "ha-sidecar.nodeMonitorEnabled" .) .Values.nodeMonitor.createDaemonSet }}
-{{- $selector := printf "{app.kubernetes.io/name: %s-node-monitor, app.kubernetes.io/instance: %s}" .Chart.Name .Release.Name }}
+{{- $selector := printf "{app.kubernetes.io/name: %s-node-monitor, app.kubernetes.io/instance: %s}" (include "ha-sidecar.nodeMonitorApp" .) .Release.Name }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -38,7 +38,7 @@ spec:
       {{- with include "ha-sidecar.priorityClassName" . }}
       priorityClassName: {{ . }}
       {{- end }}
-      {{- with .Values.imagePullSecrets }}
+      {{- with concat (.Values.imagePullSecrets | default list) (.Values.deployment.imagePullSecrets | default list) | uniq }}
       imagePullSecrets:
         {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -1,0 +1,32 @@
+{{/* The pods of the driver's account that are Ready on Linux, as JSON. helm template finds none. */}}
+{{- define "ha-sidecar.readyPodsOfDriver" -}}
+{{- $account := include "ha-sidecar.serviceAccountName" . -}}
+{{- $ready := list -}}
+{{- range $pod := (lookup "v1" "Pod" .Release.Namespace "").items -}}
+{{- $isWindows := has "windows" (list (dig "nodeSelector" "kubernetes.io/os" "" $pod.spec) (dig "os" "name" "" $pod.spec)) -}}
+{{- if and (eq (toString $pod.spec.serviceAccountName) $account) (not $isWindows) (not $pod.metadata.deletionTimestamp) -}}
+{{- range ($pod.status).conditions -}}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $ready = append $ready (pick $pod.spec "nodeName" "nodeSelector" "tolerations") }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- toJson $ready -}}
+{{- end -}}
+
+{{/* "true" if a container already runs .image with all of .args. That leaves nothing to test, and the release must
+then go through: it may bring the roles that this container waits for. */}}
+{{- define "ha-sidecar.imageRuns" -}}
+{{- $runs := false -}}
+{{- range $pod := (lookup "v1" "Pod" .namespace "").items -}}
+{{- range $container := $pod.spec.containers -}}
+{{- if eq $container.image $.image -}}
+{{- $missing := $.args -}}
+{{- range $container.args }}{{ $missing = without $missing . }}{{ end -}}
+{{- range ($pod.status).containerStatuses -}}
+{{- if and (eq .name $container.name) (hasKey (.state | default dict) "running") (not $missing) $.args }}{{ $runs = true }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- if $runs }}true{{ end -}}
+{{- end -}}
