@@ -74,9 +74,15 @@ func NewUser(ctx context.Context, r *rig.Rig, helm Helm, home string) (*User, er
 	return u, err
 }
 
-// InstallOurChart is the first command. flags go to inject, and helmArgs to helm upgrade.
-func (u *User) InstallOurChart(ctx context.Context, flags []string, helmArgs ...string) error {
-	manifest, err := u.Helm(ctx, "get", "manifest", DriverRelease)
+// InstallOurChart is the first command. chart is the driver's, flags go to inject, and helmArgs to helm upgrade.
+func (u *User) InstallOurChart(ctx context.Context, chart string, flags []string, helmArgs ...string) error {
+	driverValues, err := u.Helm(ctx, "get", "values", DriverRelease, "-o", "yaml")
+	if err != nil {
+		return err
+	}
+
+	template := []string{"template", DriverRelease, chart, "-n", rig.SidecarNamespace, "-f", "-", "--validate", "--is-upgrade", "--no-hooks"}
+	manifest, err := u.run(ctx, driverValues, u.helm.program, template)
 	if err != nil {
 		return err
 	}

@@ -84,7 +84,7 @@ func (y *year) goIn() {
 	if y.controller.withoutPolicies {
 		own = append(own, "--set=rbac.admissionPolicy=false")
 	}
-	y.must(y.user.InstallOurChart(y.ctx, observing, own...))
+	y.must(y.user.InstallOurChart(y.ctx, y.chart, observing, own...))
 	y.hasOurChart = true
 
 	y.must(y.user.Inject(y.ctx, y.chart, observing))
@@ -105,7 +105,7 @@ func (y *year) enforce() {
 }
 
 func (y *year) enforceAgain() {
-	y.must(y.user.InstallOurChart(y.ctx, enforcing))
+	y.must(y.user.InstallOurChart(y.ctx, y.chart, enforcing))
 	y.bringBack()
 }
 
@@ -119,7 +119,10 @@ func (y *year) upgradeChart() {
 	y.helm("package", vendorChart, "--version=2.0.0", "--app-version=2.0.0", "--destination="+dir)
 	y.chart = filepath.Join(dir, "sim-2.0.0.tgz")
 
+	// For a new version of the driver, the manual has the commands in this order.
 	y.must(y.user.Inject(y.ctx, y.chart, enforcing))
+	y.must(y.user.InstallOurChart(y.ctx, y.chart, enforcing))
+
 	y.awaitSidecar("enforce")
 	y.wantDriverVersion("2.0.0")
 }
@@ -152,7 +155,7 @@ func (y *year) mistypeFirstCommand() {
 	wantControllerUntouched := y.watchUntouched(y.controller.workload)
 
 	// Helm reuses no value of a failed upgrade, so the short timeout applies to this command alone.
-	err := y.user.InstallOurChart(y.ctx, mistyped, "--set=deployment.imageTest.timeoutSeconds=2")
+	err := y.user.InstallOurChart(y.ctx, y.chart, mistyped, "--set=deployment.imageTest.timeoutSeconds=2")
 	failure, failed := errors.AsType[*manual.Error](err)
 	if !failed || !strings.Contains(failure.Stderr, "image-test") {
 		y.t.Fatalf("the first command ended with %v, want an error that names the image test", err)

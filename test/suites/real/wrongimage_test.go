@@ -48,7 +48,7 @@ func TestWrongImageIsRefusedOrRepaired(t *testing.T) {
 
 			t.Log("Both commands work with the right image.")
 			// Helm reuses the values of a failed installation, and so the short timeout.
-			d.must(d.user.InstallOurChart(d.ctx, rightImage, "--set=deployment.imageTest.timeoutSeconds=180"))
+			d.must(d.user.InstallOurChart(d.ctx, injectedChart, rightImage, "--set=deployment.imageTest.timeoutSeconds=180"))
 			d.must(d.user.Inject(d.ctx, injectedChart, rightImage))
 			d.awaitControllerWith("ha-sidecar")
 
@@ -95,7 +95,7 @@ func (d vendorDriver) wantFirstCommandRefused() {
 	d.t.Helper()
 	before := d.Pod(rig.SidecarNamespace, injectedPod)
 
-	err := d.user.InstallOurChart(d.ctx, wrongImage, "--set=deployment.imageTest.timeoutSeconds=15")
+	err := d.user.InstallOurChart(d.ctx, injectedChart, wrongImage, "--set=deployment.imageTest.timeoutSeconds=15")
 	failure, failed := errors.AsType[*manual.Error](err)
 	if !failed || !strings.Contains(failure.Stderr, "image-test") {
 		d.t.Fatalf("the first command ended with %v, want an error that names the image test", err)
