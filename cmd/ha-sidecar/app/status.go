@@ -129,7 +129,7 @@ func (d deps) checkSettings(c *controllers) (problems []status.Problem) {
 	problems = append(problems, c.fenceProblems()...)
 
 	// A vendor's pod stops its driver together with the sidecars, so a longer drain would not help there.
-	canDrain := d.driver != nil && os.Getenv(envInjected) == ""
+	canDrain := d.driver != nil && os.Getenv(coverage.EnvInjected) == ""
 	if timeout := d.opts.longestTimeout(); canDrain && timeout > d.opts.DrainTimeout {
 		problems = append(problems, status.Problem{
 			Code: status.TimeoutExceedsDrain, Warning: true,

@@ -119,7 +119,7 @@ func TestProblemsOfASidecarsFlags(t *testing.T) {
 }
 
 func TestVendorsTimeoutIsNoProblemOfAnInjectedSidecar(t *testing.T) {
-	t.Setenv(envInjected, "csi.example.com")
+	t.Setenv("INJECTED_FOR_DRIVER", "csi.example.com")
 	sidecarReporter(t, "--failover-mode=enforce", "--attacher-timeout=6m").wantProblems(t, "")
 }
 

@@ -30,9 +30,6 @@ var upstreamGates = []string{
 // healthMonitorIntervals are flags of external-health-monitor-controller for work that informers do here.
 var healthMonitorIntervals = []string{"volume-list-add-interval", "node-list-add-interval"}
 
-// envInjected is set if ha-sidecar has taken the place of the upstream sidecars in a vendor's pod.
-const envInjected = "INJECTED_FOR_DRIVER"
-
 const (
 	gateAttributesClass = "VolumeAttributesClass"
 	gateGroupSnapshot   = "CSIVolumeGroupSnapshot"

@@ -9,6 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 )
 
 // ha-sidecar also caches the cluster's pods, so it may need more memory than the sidecars that it replaces.
@@ -16,10 +18,6 @@ var (
 	minMemoryRequest = resource.MustParse("96Mi")
 	minMemoryLimit   = resource.MustParse("512Mi")
 )
-
-// driverVariable shows a later run of inject which driver the container serves. ha-sidecar asks the driver itself, and
-// only notes that the pod is a vendor's.
-const driverVariable = "INJECTED_FOR_DRIVER"
 
 // buildContainer joins the containers of the replaced sidecars.
 func (p *plan) buildContainer() (*v1.Container, error) {
@@ -43,7 +41,7 @@ func (p *plan) buildContainer() (*v1.Container, error) {
 		c.Env = slices.DeleteFunc(c.Env, func(other v1.EnvVar) bool { return other.Name == variable.Name })
 		c.Env = slices.Insert(c.Env, 0, variable)
 	}
-	c.Env = append(c.Env, v1.EnvVar{Name: driverVariable, Value: p.driver})
+	c.Env = append(c.Env, v1.EnvVar{Name: coverage.EnvInjected, Value: p.driver})
 	return c, p.addPortAndProbes(c)
 }
 

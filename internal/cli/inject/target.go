@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 )
 
 // chooseWorkload returns the workload that gets ha-sidecar. A driver has only one, since all its replicas share a Lease.
@@ -54,7 +56,7 @@ func (w *workload) hasOurs() bool { return slices.ContainsFunc(w.pod().Container
 func (w *workload) servedDriver() string {
 	for _, c := range filter(w.pod().Containers, isOurs) {
 		for _, variable := range c.Env {
-			if variable.Name == driverVariable {
+			if variable.Name == coverage.EnvInjected {
 				return variable.Value
 			}
 		}

@@ -122,7 +122,11 @@ func TestProblemsThatTheCommandFinds(t *testing.T) {
 			f.useHostNetwork(in)
 			in.leader.Spec.Containers[0].Args = nil
 		}, exitNoAnswer, status.NoEndpoint, nil},
-		"one replica":              {func(f *fixture, _ installation) { f.pods = f.pods[:1] }, 0, status.OneReplica, []string{"(warning)", "run two replicas"}},
+		"one replica": {func(f *fixture, _ installation) { f.pods = f.pods[:1] }, 0, status.OneReplica, []string{"(warning)", "run two replicas"}},
+		"one replica in a vendor's pod": {func(f *fixture, in installation) {
+			f.pods = f.pods[:1]
+			in.leader.Spec.Containers[0].Env = []v1.EnvVar{{Name: "INJECTED_FOR_DRIVER"}}
+		}, 0, status.OneReplica, []string{"--leader-election"}},
 		"standby on the same node": {func(_ *fixture, in installation) { in.standby.Spec.NodeName = in.leader.Spec.NodeName }, 0, status.OneReplica, nil},
 		"standby that crashes":     {func(_ *fixture, in installation) { in.standby.Status.Conditions[0].Status = v1.ConditionFalse }, 0, status.OneReplica, describeStandby},
 		"standby that has no node": {func(_ *fixture, in installation) {

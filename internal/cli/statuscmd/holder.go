@@ -94,7 +94,13 @@ func (c *cluster) checkReplicas(ctx context.Context, leader *v1.Pod) []status.Pr
 	if err != nil {
 		return nil
 	}
+
+	// A rollback brings the upstream sidecars back, and two attachers without an election can give a volume to two nodes.
 	remedy := "run two replicas, on different nodes"
+	if slices.ContainsFunc(leader.Spec.Containers, isInjected) {
+		remedy = "if the driver's own manifests give all its sidecars --leader-election, " + remedy
+	}
+
 	for _, pod := range list.Items {
 		isReplica := pod.Spec.Containers[0].Name == leader.Spec.Containers[0].Name && pod.DeletionTimestamp == nil && !kube.Finished(&pod)
 		if !isReplica || pod.Spec.NodeName == leader.Spec.NodeName {
@@ -110,4 +116,8 @@ func (c *cluster) checkReplicas(ctx context.Context, leader *v1.Pod) []status.Pr
 		Message: fmt.Sprintf("the leader on node %s has no ready standby on another node; if that node fails, nothing is moved until Kubernetes has replaced pod %s", leader.Spec.NodeName, leader.Name),
 		Remedy:  remedy,
 	}}
+}
+
+func isInjected(c v1.Container) bool {
+	return slices.ContainsFunc(c.Env, func(variable v1.EnvVar) bool { return variable.Name == coverage.EnvInjected })
 }

@@ -49,3 +49,7 @@ func (l *Leases) Offer(driver string) (volume.FenceOffer, bool) {
 	}
 	return volume.FenceOffer{}, false
 }
+
+// EnvInjected is a variable of an ha-sidecar that has taken the place of the upstream sidecars in a vendor's pod. Its
+// value is the driver's name, for a later run of inject. ha-sidecar asks the driver itself.
+const EnvInjected = "INJECTED_FOR_DRIVER"

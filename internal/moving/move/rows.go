@@ -54,10 +54,13 @@ var withoutStorageFence = strings.NewReplacer(
 // WithoutStorageFence rewords a remedy for storage that is known to have no fence.
 func WithoutStorageFence(remedy string) string { return withoutStorageFence.Replace(remedy) }
 
+const addReplica = "run two replicas on different nodes (replicas in the chart)"
+
 // besideDriver rewords the ways out whose settings a sidecar does not have.
 var besideDriver = strings.NewReplacer(
 	declareFence, setFence,
 	fenceVolume, "if `kubectl ha-sidecar fence test` passes for "+anyClass+", set --fence (failover.fence in the chart)",
+	addReplica, "run two replicas on different nodes; in a driver's own pod, only if its manifests give all sidecars --leader-election",
 )
 
 // rows has all reasons. Those that delay are in waits.go.
@@ -206,7 +209,7 @@ var rows = slices.Concat(waits, []Row{
 	{Reason: AddonsDown, Effect: Refuses, Meaning: "the network fence needs the controller and the sidecar of csi-addons, and one of them does not run", Remedy: "install kubernetes-csi-addons, and enable its sidecar in the driver: with Rook 1.20 or later, set deployCsiAddons in the Driver; with Rook 1.18 or 1.19, set CSI_ENABLE_CSIADDONS in the ConfigMap rook-ceph-operator-config, and never patch a Driver"},
 	{Reason: AddonsOnOneNode, Effect: Refuses, Meaning: "the controller or the sidecar of csi-addons runs only on the pod's node", Remedy: "run two replicas on different nodes"},
 	{Reason: AddonsLeaseLong, Effect: Permits, Meaning: "csi-addons leads from the pod's node, and its standby would wait for more than a minute", Remedy: "shorten the lease to about 15s, and its renew deadline with it: with Rook 1.20 or later, set leaderElection in the Driver; with Rook 1.18 or 1.19, accept the long lease, because Rook undoes any patch of a Driver"},
-	{Reason: OneReplica, Effect: Refuses, Meaning: "ha-sidecar runs only on the pod's node", Remedy: "run two replicas on different nodes (replicas in the chart)"},
+	{Reason: OneReplica, Effect: Refuses, Meaning: "ha-sidecar runs only on the pod's node", Remedy: addReplica},
 	{Reason: MissingPermission, Effect: Refuses, Meaning: "ha-sidecar lacks a right that the move needs", Remedy: "upgrade the chart, or copy the roles from deploy/kubernetes"},
 
 	// Objects that are missing or disagree.

@@ -29,8 +29,6 @@ const (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	// external-provisioner prefers this variable to its flag, and would work on the developer's own cluster.
-	_ = os.Unsetenv("KUBECONFIG") // it cannot fail on Linux
 	os.Exit(rig.RunTests(context.Background(), m, func(context.Context) {}, func(bool) error { return nil }))
 }
 
