@@ -86,7 +86,11 @@ func (u *User) InstallOurChart(ctx context.Context, chart string, flags []string
 	if err != nil {
 		return err
 	}
+	return u.InstallOurChartFor(ctx, manifest, flags, helmArgs...)
+}
 
+// InstallOurChartFor is the first command from inject on, with the driver's manifests from any source.
+func (u *User) InstallOurChartFor(ctx context.Context, manifest string, flags []string, helmArgs ...string) error {
 	values, err := u.run(ctx, manifest, "localcluster", slices.Concat([]string{"kubectl", "ha-sidecar", "inject"}, flags, []string{"-o", "values"}))
 	if err != nil {
 		return err

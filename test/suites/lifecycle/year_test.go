@@ -92,8 +92,10 @@ func (y *year) goIn() {
 	wantNodePluginUntouched()
 }
 
+// This first command gets the release's manifests, which have ha-sidecar already. The others render the vendor's chart.
 func (y *year) enforce() {
-	y.enforceAgain()
+	y.must(y.user.InstallOurChartFor(y.ctx, y.helm("get", "manifest", manual.DriverRelease), enforcing))
+	y.bringBack()
 	y.enforcedRevision = y.revision()
 
 	toleratesHold := func(toleration v1.Toleration) bool { return toleration.Key == volume.HoldKey(rig.Driver) }
