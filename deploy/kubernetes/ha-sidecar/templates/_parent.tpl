@@ -142,8 +142,8 @@ before sidecar.extraArgs, unless the user has the same flag there. Of a repeated
 {{- /* The user's --timeout must also replace --provisioner-timeout, which would win over it. */ -}}
 {{- $shared := regexReplaceAll "^(provisioner|attacher|resizer|snapshotter)-(timeout|worker-threads|retry-.*|default-fstype)$" $flag "${2}" -}}
 {{- $overriddenBy := printf "%s|%s" (regexQuoteMeta $flag) (regexQuoteMeta $shared) -}}
-{{- if contains "%!" $arg -}}
-{{- fail (printf "ha-sidecar.sidecar has the flag %s, for which printf got no value or another type: use print, and leave out a flag without a value" $arg) -}}
+{{- if regexMatch "%!|<nil>" $arg -}}
+{{- fail (printf "ha-sidecar.sidecar has the flag %s, whose value is missing or has another type: write it with print, and leave out a flag without a value" $arg) -}}
 {{- else if eq $flag "controllers" -}}
 {{- $controllers = concat $controllers (splitList "," $value) -}}
 {{- else if eq $flag "enable-capacity" -}}
