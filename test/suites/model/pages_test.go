@@ -2,12 +2,14 @@ package model
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -202,6 +204,11 @@ func TestScaleDownDuringAMoveEndsItsOutageForGood(t *testing.T) {
 					w.run(30 * time.Second)
 					w.do(func() { w.scaleWorkload(workload, 0) })
 					w.run(20 * time.Minute)
+					moves := w.status().Instance.PastMoves
+					if !slices.ContainsFunc(moves, func(m status.PastMove) bool { return m.Unwanted && !m.Recovered.IsZero() }) {
+						t.Errorf("no record has closed without a successor: %+v", moves)
+					}
+
 					w.do(func() { w.scaleWorkload(workload, 1) })
 					w.runWithoutPage(2 * time.Minute)
 					if newLeader {
