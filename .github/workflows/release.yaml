@@ -8,8 +8,11 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yaml
 
+  long-tests:
+    uses: ./.github/workflows/long-tests.yaml
+
   release:
-    needs: ci
+    needs: [ci, long-tests]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     permissions:
