@@ -17,6 +17,7 @@ K8S ?= $(if $(MICROMAMBA),1.34.3,$(NEWEST_K8S))
 CONDA_HELM := 4.2.0
 HELM3 := 3.19.0
 ACTIONLINT := 1.7.12
+GOVULNCHECK := v1.11.0
 SYFT := 1.44.0
 COSIGN := 3.0.4
 MOTO := 5.1.22
@@ -369,11 +370,19 @@ include hack/storage.mk
 lint: $(BIN)/golangci-lint $(BIN)/actionlint ## Lint the code and the workflows, and check formatting and generated files
 	$(BIN)/actionlint
 	CGO_ENABLED=0 $(BIN)/golangci-lint run --allow-parallel-runners ./...
-	cd agents && CGO_ENABLED=0 $(GO) vet $(TAG) ./...
+	cd agents && CGO_ENABLED=0 ../$(BIN)/golangci-lint run --allow-parallel-runners ./...
 	cd localcluster && CGO_ENABLED=0 $(GO) vet . ./internal/... ./kubernetes ./mockdriver
 	cd test/bench && CGO_ENABLED=0 $(GO) vet ./...
 	GO=$(GO) ./test/guards/run.sh --check
 	./hack/verify.sh
+
+$(BIN)/govulncheck:
+	CGO_ENABLED=0 GOBIN=$(CURDIR)/$(BIN) $(GO) install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK)
+
+.PHONY: govulncheck
+govulncheck: $(BIN)/govulncheck ## Look for known vulnerabilities in the programs of a release (asks Go's vulnerability database)
+	CGO_ENABLED=0 $(BIN)/govulncheck ./cmd/ha-sidecar ./cmd/kubectl-ha_sidecar
+	cd agents && CGO_ENABLED=0 ../$(BIN)/govulncheck ./cmd/ha-sidecar-agent
 
 .PHONY: chart
 chart: $(BIN)/helm ## Lint the chart and check that the rendered manifests are current

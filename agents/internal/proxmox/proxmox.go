@@ -188,7 +188,7 @@ func (m *machine) runTask(ctx context.Context, command string, form url.Values) 
 		task, err := get[struct{ Status, ExitStatus string }](ctx, m.client, m.hostPath()+"/tasks/"+url.PathEscape(id)+"/status")
 		switch {
 		case err != nil, task.ExitStatus == "OK", strings.HasPrefix(task.ExitStatus, "WARNINGS:"):
-			return nil // the VM's state decides
+			return nil //nolint:nilerr // the VM's state decides
 		case task.Status != "running":
 			return fmt.Errorf("the task to %s VM %s has failed: %s", command, m.id, task.ExitStatus)
 		}
