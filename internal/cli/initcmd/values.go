@@ -114,7 +114,7 @@ func (p *planner) failoverValues() []setting {
 	}
 	if len(p.entries)+len(p.fences) > 0 {
 		values = append(values, offer("nodeFailure", "lease",
-			"Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 15 to 25 s then costs a node its pods, or a reboot."))
+			"Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 10 to 22 s then costs a node its pods, or a reboot."))
 	}
 	return values
 }

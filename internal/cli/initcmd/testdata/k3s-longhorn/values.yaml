@@ -20,7 +20,7 @@ failover:
   requireProof: true
   # To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled.
   #scope: opt-in
-  # Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 15 to 25 s then
+  # Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 10 to 22 s then
   # costs a node its pods, or a reboot.
   #nodeFailure: lease
 
