@@ -176,10 +176,13 @@ linters:
       - {linters: [revive], text: "should be of the form"}
       # Inside a synctest bubble, time.Sleep only advances the fake clock.
       - {path: "(internal/[a-z]+/[a-z]+|pkg/[a-z]+|test/suites/provisionmodel|test/suites/model)/.*_test\\.go", linters: [forbidigo], text: time}
+      - {path: '^test/bench/(differential|track)/.*_test\.go$', linters: [forbidigo], text: time}
+      # This module is built from Kubernetes.
+      - {path: ^test/bench/, linters: [depguard], text: "from list 'kubernetes'"}
       # Servers on unix sockets and programs that outlive a call.
       - {path: "^(test/kit/(simdriver|testcluster|process|rig)|pkg/csiclient/csiclienttest)/", linters: [noctx]}
       # The gate is an integer in shared memory.
       - {path: test/kit/simdriver/gate/, linters: [gosec], text: G103}
-      - {path: "^((agents/)?(cmd|test)/.*/main|localcluster/main)\\.go$", linters: [forbidigo]}
+      - {path: "^((agents/)?(cmd|test)/.*/main|tools/.*/main|localcluster/main)\\.go$", linters: [forbidigo]}
 formatters:
   enable: [gofmt]

@@ -34,7 +34,7 @@ func same(ours, theirs any) error {
 // sameError compares only whether there is an error, not its text.
 func sameError(ours, theirs error) error {
 	if (ours == nil) != (theirs == nil) {
-		return fmt.Errorf("theirs returned error %v, ours %v", theirs, ours)
+		return fmt.Errorf("theirs returned error %v, ours %v", theirs, ours) //nolint:errorlint // either may be nil
 	}
 	return nil
 }
