@@ -85,6 +85,8 @@ func (p *plan) warnOfUselessFailover() (lines []string) {
 	case fence == "none":
 	case fence == "network":
 		lines = append(lines, p.warnOfAddonsSocket()...)
+	case known.DetachLeavesAccess():
+		lines = append(lines, fmt.Sprintf("ha-sidecar will not use --fence=%s, because %s %s. See docs/setup/choose-a-fence.md.", fence, p.driver, known.Unpublish))
 	case known.Fence == catalog.DetachHangs:
 		lines = append(lines, fmt.Sprintf("--fence=%s moves no pod off a machine that still runs, because %s %s.", fence, p.driver, known.Unpublish))
 	}

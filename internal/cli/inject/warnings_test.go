@@ -78,14 +78,10 @@ func TestWhatIsUselessForADriverIsSaid(t *testing.T) {
 	}
 }
 
-func TestDetachThatRevokesNothingIsRefusedAsAFence(t *testing.T) {
+func TestDetachThatRevokesNothingGetsAWarning(t *testing.T) {
 	for _, driver := range []string{"rbd.csi.ceph.com", "driver.longhorn.io", "org.democratic-csi.iscsi"} {
 		for _, flag := range []string{"--fence=detach", "--arg=--fence=Unpublish"} {
-			stdout, stderr, code := run(csiDriver(driver)+deployment("controller", "csi-attacher"), flag)
-			wantWords(t, stderr, "two nodes write one volume")
-			if code == 0 || stdout != "" {
-				t.Errorf("%s with %s exits with %d:\n%s", driver, flag, code, stdout)
-			}
+			wantWords(t, reportOf(t, csiDriver(driver)+deployment("controller", "csi-attacher"), flag), "will not use --fence")
 		}
 	}
 }
