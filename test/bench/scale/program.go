@@ -34,10 +34,10 @@ var (
 
 	ours = program{name: "ha-sidecar", title: "ha-sidecar", flags: []string{
 		"--controllers=*,resizer,snapshotter",
-		"--leader-election-namespace=kube-system", "--failover-mode=enforce", "--fence=unpublish", "--max-failing-nodes=100%", "--enable-pprof", logSurveys,
+		"--leader-election-namespace=kube-system", "--failover-mode=enforce", "--fence=unpublish", "--max-failing-nodes=100%", logSurveys,
 	}}
 	allDrivers = program{name: "ha-sidecar", title: "ha-sidecar cluster", command: "cluster", flags: []string{
-		"--leader-election-namespace=kube-system", "--failover-mode=enforce", "--max-failing-nodes=100%", "--enable-pprof", logSurveys,
+		"--leader-election-namespace=kube-system", "--failover-mode=enforce", "--max-failing-nodes=100%", logSurveys,
 	}}
 	upstream = []program{
 		{name: "csi-provisioner", title: "external-provisioner", flags: election, caches: []string{"PersistentVolume", "PersistentVolumeClaim", "VolumeAttachment"}},
@@ -90,7 +90,13 @@ func (c *cluster) run(ctx context.Context, p program) (*running, error) {
 		return nil, err
 	}
 	c.cleanups = append(c.cleanups, log.Close)
+
 	args := []string{cmp.Or(p.command, "--csi-address="+c.Path("driver.sock")), "--kubeconfig=" + c.Kubeconfig(), "--http-endpoint=" + endpoint}
+	if p.isHASidecar() {
+		// This is not among p.flags: it needs the endpoint, and the sidecar that populates the first node has none.
+		args = append(args, "--enable-pprof")
+	}
+
 	r, started := &running{program: p, url: "http://" + endpoint}, time.Now()
 	if r.Process, err = process.Start(process.Config{Path: path, Args: append(args, p.flags...), Log: log}); err != nil {
 		return nil, err
