@@ -8,7 +8,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
 )
 
-// The benchmark runs rarely, so ha-sidecar could refuse its flags for long before anybody notices.
+// The benchmark runs rarely. Without this test, nobody would notice that it passes flags which ha-sidecar refuses.
 func TestBothCommandsStartInAPopulatedClusterAndServeProfiles(t *testing.T) {
 	t.Chdir("../../..") // the benchmarks run in the repository's root, where they find bin/
 	ctx := t.Context()
