@@ -829,7 +829,6 @@ spec:
             - cluster
             - --http-endpoint=:8080
             - --failover-mode=observe
-            - --require-proof
             - --max-failing-nodes=20%
             - --moves-per-minute=120
             - --evict-deadline=60s

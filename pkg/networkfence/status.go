@@ -18,10 +18,16 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// isGuess reports whether the storage may see a node at an address that its fence would not block.
-func (f *Fencer) isGuess(name string) bool {
+// KnowsAllAddresses reports whether the fence of a node would block every address at which the storage may see it.
+func (f *Fencer) KnowsAllAddresses(name string) bool {
 	node, err := f.nodes.Get(name)
-	return err == nil && !f.addressesOf(node).IsComplete()
+	return err == nil && f.addressesOf(node).IsComplete()
+}
+
+// isGuess reports whether a Node exists, and the storage may see it at an address that its fence would not block.
+func (f *Fencer) isGuess(name string) bool {
+	_, err := f.nodes.Get(name)
+	return err == nil && !f.KnowsAllAddresses(name)
 }
 
 // coveredNodes returns the nodes with volumes that have this fence. With a Cluster, it also returns why the fence cannot

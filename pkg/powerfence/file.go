@@ -133,7 +133,7 @@ func (f *file) parseSettings(top map[string]*yaml.Node) (err error) {
 	if err != nil {
 		return err
 	}
-	f.requireProof, err = parseBool(top, "requireProof", false)
+	f.requireProof, err = parseBool(top, "requireProof", true)
 	if err != nil {
 		return err
 	}

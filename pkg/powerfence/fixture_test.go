@@ -14,7 +14,8 @@ const (
 	namespace  = "ns"
 	maxFailing = 2
 	// oneDevice gives each node the device of its name. The agent is never run.
-	oneDevice = `devices:
+	oneDevice = `requireProof: false
+devices:
 - {providerID: "test://{{id}}", agent: sh, parameters: {plug: "{{id}}"}}
 `
 )

@@ -36,10 +36,10 @@ func (c *Controller) trust() trust {
 	return t
 }
 
-// whyTestIsNeeded returns why only proven methods may be used, or "". By default an unproven one is used too.
+// whyTestIsNeeded returns why only proven methods may be used, or "" if the power file accepts an unproven one.
 func (c *Controller) whyTestIsNeeded(t trust) string {
 	if t.file.requireProof {
-		return "the power file has requireProof: true"
+		return "an entry that names another machine would allow two writers; requireProof: false in the power file accepts that risk"
 	}
 
 	// Entries are often swapped or shifted together. If one is known to be wrong, an unproven one may switch off another

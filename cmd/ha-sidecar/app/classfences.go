@@ -8,6 +8,7 @@ import (
 
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
@@ -27,7 +28,7 @@ func buildDeclaredFences(d deps, c *controllers) ([]task, error) {
 	}
 
 	c.classes = classfence.New(classfence.Config{Flag: flag, Drivers: d.drivers, Informers: d.shared, Recorder: d.recorder})
-	c.testResults, err = d.newTestResults(c.classes, "")
+	c.testResults, err = d.newTestResults(c.classes, "", nil)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +52,7 @@ func buildSidecarFence(d deps, c *controllers, kind *fenceKind) ([]task, error) 
 	}
 
 	classes := classfence.New(classfence.Config{Drivers: d.drivers, Informers: d.shared})
-	c.testResults, err = d.newTestResults(classes, kind.testedAs)
+	c.testResults, err = d.newTestResults(classes, kind.testedAs, c.fences[0].knowsAllAddresses)
 	if err != nil {
 		return nil, err
 	}
@@ -59,10 +60,16 @@ func buildSidecarFence(d deps, c *controllers, kind *fenceKind) ([]task, error) 
 }
 
 // newTestResults creates the reader of the results of fence test. sidecar is the fence beside a driver, or "".
-func (d deps) newTestResults(classes *classfence.Classes, sidecar classfence.Kind) (*classfence.Proofs, error) {
-	cfg := classfence.ProofsConfig{Classes: classes, Drivers: d.drivers, Informers: d.shared, Sidecar: sidecar, RequireProof: d.opts.Failover.RequireProof}
-	cfg.Client = d.clients.Work.CoreV1().ConfigMaps(cmp.Or(d.namespace, metav1.NamespaceDefault))
-	return classfence.NewProofs(cfg)
+func (d deps) newTestResults(classes *classfence.Classes, sidecar classfence.Kind, knowsAllAddresses func(node string) bool) (*classfence.Proofs, error) {
+	return classfence.NewProofs(classfence.ProofsConfig{
+		Classes: classes, Drivers: d.drivers, Informers: d.shared, Client: d.ownConfigMaps(),
+		Sidecar: sidecar, RequireProof: d.opts.Failover.RequireProof, KnowsAllAddresses: knowsAllAddresses,
+	})
+}
+
+// ownConfigMaps returns the client for the ConfigMaps of ha-sidecar's namespace.
+func (d deps) ownConfigMaps() coreclient.ConfigMapInterface {
+	return d.clients.Work.CoreV1().ConfigMaps(cmp.Or(d.namespace, metav1.NamespaceDefault))
 }
 
 // accepts returns the check of whether a fence may be used for a VolumeAttachment. Both the results of fence test and

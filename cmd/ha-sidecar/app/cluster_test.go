@@ -247,7 +247,7 @@ func TestPowerConfigLetsClusterMoveThePodOfAHungNode(t *testing.T) {
 action=$(sed -n 's/^action=//p')
 if [ "$action" != status ]; then echo "$action" >>%[1]q; elif [ "$(tail -n 1 %[1]q)" = off ]; then exit 2; fi
 `, calls))
-			config := writeFile(t, fmt.Sprintf("devices:\n- {node: %s, agent: %q}", c.node, agent))
+			config := writeFile(t, fmt.Sprintf("requireProof: false\ndevices:\n- {node: %s, agent: %q}", c.node, agent))
 			synctest.Test(t, func(t *testing.T) {
 				f := newClusterFixture(t)
 				f.start("--failover-mode="+c.mode, "--power-config="+config)

@@ -66,7 +66,7 @@ func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&f.ReconnectTimeout, "reconnect-timeout", f.ReconnectTimeout, "wait after Ready is Unknown for a node whose machine still answers")
 	fs.DurationVar(&f.Policy.MaintenanceTimeout, "maintenance-timeout", f.Policy.MaintenanceTimeout, "how long pods wait for a cordoned node that is down")
 	fs.StringVar((*string)(&f.Policy.Scope), "failover-scope", string(f.Policy.Scope), "which pods may move: all that have not opted out, or only those that opt-in")
-	fs.BoolVar(&f.RequireProof, "require-proof", f.RequireProof, "use a storage fence only where it has passed fence test")
+	fs.BoolVar(&f.RequireProof, "require-proof", f.RequireProof, "use a storage fence only where it has passed fence test; false risks two writers")
 	fs.BoolVar(&f.OverridePDB, "override-pdb", f.OverridePDB, "delete pods gracefully despite a PodDisruptionBudget: at --evict-deadline, or at once if they are not ready")
 	fs.BoolVar(&f.OverrideWebhooks, "override-eviction-webhooks", f.OverrideWebhooks, "likewise despite an admission webhook or policy; needs --override-pdb")
 }

@@ -105,6 +105,8 @@ type fence struct {
 	acknowledged func(*storagev1.VolumeAttachment) bool
 	// cutOffNodes returns the nodes with a network fence, and whether the storage has acknowledged it.
 	cutOffNodes func() map[string]bool
+	// knowsAllAddresses reports whether a network fence would block every address of a node.
+	knowsAllAddresses func(node string) bool
 	// obstacles returns, by node, why the fence may not be used there.
 	obstacles func(nodes []string) map[string]string
 	// stopErasesDisks reports whether a stop of a node's machine would erase its own disks.

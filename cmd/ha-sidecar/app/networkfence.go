@@ -95,6 +95,6 @@ func newNetworkFence(d deps, c *controllers, cluster *networkfence.Cluster) (fen
 	}
 	return fence{
 		fencer: fencer, run: fencer.Run, reaches: fencer.Reaches, acknowledged: fencer.Acknowledged, cutOffNodes: fencer.CutOffNodes,
-		problems: fencer.Problems, waits: fencer.Waits, caveats: fencer.Caveats,
+		problems: fencer.Problems, waits: fencer.Waits, caveats: fencer.Caveats, knowsAllAddresses: fencer.KnowsAllAddresses,
 	}, nil
 }

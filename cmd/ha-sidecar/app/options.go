@@ -117,7 +117,7 @@ func NewOptions() *Options {
 		},
 		Failover: FailoverOptions{
 			Mode: string(policy.Mode), Fence: string(policy.Fence), MaxFailingNodes: policy.MaxFailingNodes.String(), Policy: policy,
-			EvictDeadline: time.Minute, EvictGraceMax: 30 * time.Second, NodeFailure: nodeNotReady, ReconnectTimeout: time.Minute,
+			EvictDeadline: time.Minute, EvictGraceMax: 30 * time.Second, NodeFailure: nodeNotReady, ReconnectTimeout: time.Minute, RequireProof: true,
 		},
 		Leader: LeaderOptions{
 			Enabled: true, LeaseDuration: 15 * time.Second, RenewDeadline: 10 * time.Second, RetryPeriod: 2 * time.Second,

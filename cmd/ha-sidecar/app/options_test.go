@@ -38,7 +38,7 @@ list-volumes-interval=0s maintenance-timeout=5m0s manual-detach-delay=0s master=
 metrics-path=/metrics modify-timeout=0s monitor-interval=0s moves-per-minute=120 node-deployment=false node-deployment-base-delay=20s
 node-deployment-immediate-binding=true node-deployment-max-delay=1m0s node-failure=notready node-list-add-interval=1m0s nodecontroller-eviction-timeout=5m0s
 nodecontroller-nodes=[] override-eviction-webhooks=false override-pdb=false prevent-volume-mode-conversion=true provisioner-default-fstype=
-provisioner-retry-interval-max=0s provisioner-retry-interval-start=0s provisioner-timeout=0s provisioner-worker-threads=0 reconcile-sync=1m0s reconnect-timeout=1m0s require-proof=false resize-timeout=0s
+provisioner-retry-interval-max=0s provisioner-retry-interval-start=0s provisioner-timeout=0s provisioner-worker-threads=0 reconcile-sync=1m0s reconnect-timeout=1m0s require-proof=true resize-timeout=0s
 resizer-feature-gates= resizer-retry-interval-max=0s resizer-retry-interval-start=0s resizer-timeout=0s resizer-worker-threads=0 resync=10m0s resync-period=0s retry-interval-max=5m0s
 retry-interval-start=1s snapshot-name-prefix=snapshot snapshot-name-uuid-length=-1 snapshot-orphan-sweep-interval=5m0s snapshotter-extra-create-metadata= snapshotter-retry-interval-max=0s
 snapshotter-retry-interval-start=0s snapshotter-timeout=0s snapshotter-worker-threads=0 storm-cooldown=5m0s strict-topology=false suspect-for=10m0s timeout=15s
@@ -60,7 +60,7 @@ func TestFlagsOfCluster(t *testing.T) {
 class-fences=[] drivers=[] enable-pprof=false evict-deadline=1m0s evict-grace-max=30s failover-mode=observe failover-scope=all fence-addresses=[] health-confirm-after=10s health-interval=30s hold-off=15s
 http-endpoint= kube-api-burst=0 kube-api-qps=0 kubeconfig= leader-election-labels= leader-election-lease-duration=15s leader-election-namespace=
 leader-election-renew-deadline=10s leader-election-retry-period=2s lease-grace=20s maintenance-timeout=5m0s max-failing-nodes=20% max-silent-nodes= metrics-path=/metrics moves-per-minute=120 node-failure=notready
-override-eviction-webhooks=false override-pdb=false power-config= reconnect-timeout=1m0s require-proof=false storm-cooldown=5m0s suspect-for=10m0s trust-node-deletion=false trust-shutdown-taint=auto
+override-eviction-webhooks=false override-pdb=false power-config= reconnect-timeout=1m0s require-proof=true storm-cooldown=5m0s suspect-for=10m0s trust-node-deletion=false trust-shutdown-taint=auto
 workload-backoff-initial=1m0s workload-backoff-max=30m0s workload-free-moves=3`)
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("flags (-want +got):\n%s", diff)

@@ -52,8 +52,8 @@ failover:
   overridePDB: false
   # -- At evictDeadline, likewise if an admission webhook or policy denies it. Needs overridePDB.
   overrideEvictionWebhooks: false
-  # -- Use a storage fence only for volumes like one that has passed "fence test".
-  requireProof: false
+  # -- Use a storage fence only for volumes like one that has passed "fence test". false risks two writers.
+  requireProof: true
   # -- Limit of the circuit breaker: a number, or a percentage below 50% of the nodes with any covered driver.
   # 100% disables it.
   maxFailingNodes: "20%"

@@ -23,6 +23,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -43,6 +44,8 @@ type ProofsConfig struct {
 	Sidecar Kind
 	// RequireProof refuses every fence without a pass.
 	RequireProof bool
+	// KnowsAllAddresses reports whether a network fence would block every address of a node. It may be nil.
+	KnowsAllAddresses func(node string) bool
 }
 
 // Proofs reads the results of fence test, and decides from them for which volumes a declared fence may be used.
@@ -103,16 +106,12 @@ func (t *Proofs) watchClasses(factory informers.SharedInformerFactory) error {
 // Accepts returns why the declared fence must not be used for the volume of an attachment, or nil. It answers from memory.
 func (t *Proofs) Accepts(va *storagev1.VolumeAttachment) error {
 	pv, _ := t.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, "")) // nil if it is missing
-	s := t.verdictOn(pv)
+	s := t.verdictOn(pv, va.Spec.NodeName)
 	if s.refusal == "" || t.isOnlyRead(s, pv, va.Spec.NodeName) {
 		return nil
 	}
 
-	refusal := move.RefusalError{Reason: move.FenceNotTrusted, Detail: s.describe()}
-	if s.isNoFence {
-		refusal.Remedy = remedyOfNoFence
-	}
-	return refusal
+	return move.RefusalError{Reason: move.FenceNotTrusted, Detail: s.describe(), Remedy: s.remedy}
 }
 
 // isOnlyRead reports whether the pods of a node use a ReadWriteMany share, and none of them needs a fence of it.
@@ -144,12 +143,16 @@ type verdict struct {
 	result Result
 	// refusal is why the fence is not used, or "".
 	refusal string
+	// remedy ends the refusal. It is empty if the reason's usual one does.
+	remedy string
+	// restsOnAddresses is true if the fence is used without a pass, because the node's addresses are all known.
+	restsOnAddresses bool
 	// isNoFence is true if the driver is known to revoke nothing, so that no test could change the refusal.
 	isNoFence bool
 }
 
-// verdictOn returns the verdict on the fence of a volume, which may be nil.
-func (t *Proofs) verdictOn(pv *v1.PersistentVolume) verdict {
+// verdictOn returns the verdict on the fence of a volume, which may be nil, against a node.
+func (t *Proofs) verdictOn(pv *v1.PersistentVolume, node string) verdict {
 	source := kube.CSISource(pv)
 	if source == nil || !IsWritable(pv) {
 		return verdict{}
@@ -161,12 +164,12 @@ func (t *Proofs) verdictOn(pv *v1.PersistentVolume) verdict {
 		class = &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: volumehelpers.GetPersistentVolumeClass(pv)}, Provisioner: source.Driver}
 	}
 
-	return t.judge(class, SortOf(pv))
+	return t.judge(class, SortOf(pv), t.cfg.KnowsAllAddresses != nil && t.cfg.KnowsAllAddresses(node))
 }
 
 // judge decides whether the declared fence of a class is used for a sort of volume. A fence that does not work lets two
-// nodes write one volume.
-func (t *Proofs) judge(class *storagev1.StorageClass, sort Sort) verdict {
+// nodes write one volume. hasAllAddresses is true if all addresses of the node in question are known.
+func (t *Proofs) judge(class *storagev1.StorageClass, sort Sort, hasAllAddresses bool) verdict {
 	kind := t.declared(class)
 	results := t.last.Load().results
 	if kind == None {
@@ -178,6 +181,7 @@ func (t *Proofs) judge(class *storagev1.StorageClass, sort Sort) verdict {
 	// Beside a driver the fence comes from a flag, which Declared has not checked.
 	if err := CheckDetach(DriverOf(class), nil); err != nil && kind == Detach {
 		s.refusal = err.Error()
+		s.remedy = remedyOfNoFence
 		s.isNoFence = true
 		return s
 	}
@@ -186,23 +190,34 @@ func (t *Proofs) judge(class *storagev1.StorageClass, sort Sort) verdict {
 	otherFailure := results.findFailureOf(DriverOf(class), kind)
 	isPlainDisk := !sort.Shared && !sort.Share
 
+	// fence test sets a network fence through kubernetes-csi-addons, which a sidecar's cluster may not have. Ceph is known
+	// to refuse the addresses on its blocklist, so a test could only show that one of them is missing.
+	isSidecarOfCeph := t.cfg.Sidecar == Network && catalog.DriverNamed(DriverOf(class)).Fence == catalog.Network
+
 	switch {
 	case results == nil:
 		// One of the unread results may be a failure.
 		s.refusal = "the results of the tests have not been read"
+		s.remedy = remedyOfUnread
 	case s.result.Outcome == Passed:
 		// The fence is used.
 	case s.result.Outcome == Failed:
 		s.refusal = cmp.Or(text.Truncate(s.result.Reason, maxReason), "it did not stop the writer")
-	case t.cfg.RequireProof:
-		s.refusal = "--require-proof (failover.requireProof in the chart) is set"
-	case kind == Detach && !isPlainDisk:
-		s.refusal = "many drivers revoke nothing when they detach such a volume"
 	case otherFailure != "":
 		s.refusal = "this fence has failed another test, which may concern the same storage (key " + otherFailure + " of ConfigMap " + ResultsConfigMap + ")"
+	case kind == Detach && !isPlainDisk:
+		s.refusal = "many drivers revoke nothing when they detach such a volume"
+	case isSidecarOfCeph && hasAllAddresses:
+		s.restsOnAddresses = true
+	case t.cfg.RequireProof:
+		s.refusal = "if it does not work, two nodes write one volume"
+		s.remedy = s.howToTest() + orAcceptUntested
+		if isSidecarOfCeph {
+			s.remedy = "state all addresses of each node with --fence-addresses (failover.fenceAddresses in the chart); or " + s.remedy
+		}
 	}
 
-	// Without a refusal, an untested fence is used on the word of the user who declared it.
+	// Without a refusal, an untested fence is used on the word of the user who has turned RequireProof off.
 	return s
 }
 
@@ -239,12 +254,12 @@ func (t *Proofs) read(ctx context.Context) {
 	t.addDrivers(results)
 	if err != nil {
 		klog.FromContext(ctx).V(2).Info("The results of fence test cannot be read", "reason", err.Error())
-		results = t.last.Load().results
 	}
 
-	// The roles of earlier versions lack the right to read the ConfigMap. An upgrade must not take their fence away.
-	if results == nil && t.cfg.Sidecar != "" && apierrors.IsForbidden(err) {
-		results = Results{}
+	// The last results bridge an outage of the API server, during which no test can store another. Without the right to
+	// read them, a pass would outlive a later failure.
+	if err != nil && !apierrors.IsForbidden(err) {
+		results = t.last.Load().results
 	}
 
 	t.last.Store(&reading{results, err})

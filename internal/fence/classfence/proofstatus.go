@@ -13,8 +13,10 @@ import (
 )
 
 const (
-	maxReason       = 500
-	remedyOfNoFence = "set another --fence (failover.fence in the chart); see docs/setup/choose-a-fence.md#which-drivers-fence"
+	maxReason        = 500
+	remedyOfNoFence  = "set another --fence (failover.fence in the chart); see docs/setup/choose-a-fence.md#which-drivers-fence"
+	remedyOfUnread   = "upgrade the chart, or let ha-sidecar get ConfigMap " + ResultsConfigMap + " in its namespace"
+	orAcceptUntested = "; or, to risk two writers, set --require-proof=false (failover.requireProof in the chart)"
 )
 
 // Problems returns the declared fences that are not known to have passed.
@@ -25,10 +27,7 @@ func (t *Proofs) Problems() (problems []status.Problem) {
 		if last.results == nil {
 			effect = "no storage fence is used, because it may have failed its test"
 		}
-		problems = append(problems, status.Problem{
-			Code: status.FenceResultsUnread, Warning: t.cfg.Sidecar != "" && last.results != nil,
-			Message: fmt.Sprintf("%s: %v", effect, last.err), Remedy: "upgrade the chart, or let ha-sidecar get ConfigMap " + ResultsConfigMap + " in its namespace",
-		})
+		problems = append(problems, status.Problem{Code: status.FenceResultsUnread, Message: fmt.Sprintf("%s: %v", effect, last.err), Remedy: remedyOfUnread})
 	}
 
 	if last.results == nil {
@@ -49,9 +48,12 @@ func (t *Proofs) problemsOf(class *storagev1.StorageClass, results Results) (pro
 		sorts = []Sort{ptr.Deref(results[ResultKey(class, t.declared(class))].Sort, SortOfClass(class))}
 	}
 
-	isUsed := slices.ContainsFunc(sorts, func(sort Sort) bool { return t.judge(class, sort).refusal == "" })
+	// The network fence itself reports the nodes whose addresses are not all known.
+	judge := func(sort Sort) verdict { return t.judge(class, sort, true) }
+
+	isUsed := slices.ContainsFunc(sorts, func(sort Sort) bool { return judge(sort).refusal == "" })
 	for _, sort := range sorts {
-		switch s := t.judge(class, sort); {
+		switch s := judge(sort); {
 		case s.isNoFence:
 			return []status.Problem{{Code: status.FenceRefused, Message: s.describe(), Remedy: remedyOfNoFence}}
 		case s.result.Outcome == Failed:
@@ -59,7 +61,7 @@ func (t *Proofs) problemsOf(class *storagev1.StorageClass, results Results) (pro
 				Code: status.FenceTestFailed, Warning: isUsed, Message: s.describe(),
 				Remedy: "use the power fence for these volumes, and remove the declaration if the class has no others; or correct the storage's set-up, and " + s.howToTest(),
 			})
-		case s.refusal != "", t.isUsedUnproven(s):
+		case s.refusal != "", s.isUsedUnproven():
 			problems = append(problems, status.Problem{Code: status.FenceUnproven, Warning: isUsed && s.refusal != "", Message: s.describe(), Remedy: s.howToTest()})
 		}
 	}
@@ -67,10 +69,10 @@ func (t *Proofs) problemsOf(class *storagev1.StorageClass, results Results) (pro
 	return problems
 }
 
-// isUsedUnproven reports whether a fence is used without a pass. It is false beside a driver, whose vendor declares the
-// fence.
-func (t *Proofs) isUsedUnproven(s verdict) bool {
-	return t.cfg.Sidecar == "" && s.Class != nil && s.refusal == "" && s.result.Outcome == Unproven
+// isUsedUnproven reports whether a fence is used although nothing shows that it works.
+func (s verdict) isUsedUnproven() bool {
+	isUsed := s.Class != nil && s.refusal == ""
+	return isUsed && s.result.Outcome == Unproven && !s.restsOnAddresses
 }
 
 func (s verdict) describe() string {
@@ -113,7 +115,7 @@ func (t *Proofs) findUnproven(p *status.Pod) (_ verdict, found bool) {
 	}
 
 	for _, pv := range t.volumesOf(pod) {
-		if s := t.verdictOn(pv); t.isUsedUnproven(s) {
+		if s := t.verdictOn(pv, p.Node); s.isUsedUnproven() {
 			return s, true
 		}
 	}

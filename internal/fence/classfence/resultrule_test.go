@@ -239,3 +239,32 @@ func TestShareThatIsOnlyReadNeedsNoPass(t *testing.T) {
 		c.wantFenced("")
 	})
 }
+
+func TestAllAddressesStandInForThePassOnlyBesideCeph(t *testing.T) {
+	knows := func(all bool) func(string) bool { return func(string) bool { return all } }
+	for name, tc := range map[string]struct {
+		driver string
+		cfg    ProofsConfig
+		want   string
+	}{
+		"all addresses":     {"rook-ceph.rbd.csi.ceph.com", ProofsConfig{Sidecar: Network, KnowsAllAddresses: knows(true)}, "disk many"},
+		"a guessed address": {"rook-ceph.rbd.csi.ceph.com", ProofsConfig{Sidecar: Network, KnowsAllAddresses: knows(false)}, ""},
+		"another driver":    {"csi.example.com", ProofsConfig{Sidecar: Network, KnowsAllAddresses: knows(true)}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			tc.cfg.RequireProof = true
+			withDriver(t, tc.driver, tc.cfg, "disk many", func(c *cluster) {
+				c.wantFenced(tc.want)
+				if problems := c.trust.Problems(); tc.want != "" && len(problems) > 0 {
+					c.t.Errorf("the problems are %+v", problems)
+				}
+
+				class := fakeapi.Get[storagev1.StorageClass](c.api, "", "fast")
+				if err := StoreResult(c.t.Context(), c.trust.cfg.Client, class, Network, Result{Outcome: Failed}); err != nil {
+					c.t.Fatal(err)
+				}
+				c.wantFenced("")
+			})
+		})
+	}
+}

@@ -15,7 +15,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/detachfence"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -39,17 +38,6 @@ type detachBackoff struct {
 	pause       time.Duration
 	until       time.Time
 	annotations map[string]string
-}
-
-// declareDetachFence also stores a pass of its test, without which no pod would count as protected.
-func (w *world) declareDetachFence() {
-	class := &storagev1.StorageClass{
-		ObjectMeta: metav1.ObjectMeta{Name: blockDriver, Annotations: map[string]string{classfence.Annotation: string(classfence.Detach)}}, Provisioner: blockDriver,
-	}
-	w.api.Add(class, &v1.ConfigMap{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: classfence.ResultsConfigMap},
-		Data:       map[string]string{classfence.ResultKey(class, classfence.Detach): `{"version":1,"outcome":"Passed"}`},
-	})
 }
 
 func (w *world) runAttacher() {

@@ -92,6 +92,21 @@ func volumeOf(pod *v1.Pod) string {
 	return workloadOf(pod)
 }
 
+// storeTestResults stores the passes of fence test for the classes of blockDriver, which all have the same settings. The
+// detach has been tested with a disk, and the network fence with a share too.
+func (w *world) storeTestResults() {
+	results := &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: classfence.ResultsConfigMap}}
+	class := &storagev1.StorageClass{Provisioner: blockDriver}
+	if !w.untested {
+		results.Data = map[string]string{
+			classfence.ResultKey(class, classfence.Detach):             `{"version":1,"outcome":"Passed"}`,
+			classfence.ResultKey(class, classfence.Network):            `{"version":1,"outcome":"Passed"}`,
+			classfence.ResultKey(class, classfence.Network) + "-share": `{"version":1,"outcome":"Passed","sort":{"shared":true,"share":true}}`,
+		}
+	}
+	w.api.Add(results)
+}
+
 // ensureClass adds a StorageClass unless it exists. A class of blockDriver has the world's detach fence.
 func (w *world) ensureClass(name, driver string) {
 	if fakeapi.Get[storagev1.StorageClass](w.api, "", name) != nil {
@@ -101,9 +116,6 @@ func (w *world) ensureClass(name, driver string) {
 	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: driver}
 	if w.detachFence && driver == blockDriver {
 		class.Annotations = map[string]string{classfence.Annotation: string(classfence.Detach)}
-		fakeapi.Edit(w.api, namespace, classfence.ResultsConfigMap, func(results *v1.ConfigMap) {
-			results.Data[classfence.ResultKey(class, classfence.Detach)] = `{"version":1,"outcome":"Passed"}`
-		})
 	}
 	w.api.Add(class)
 }

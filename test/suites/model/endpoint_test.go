@@ -48,9 +48,14 @@ func (r *replica) get(page string) ([]byte, error) {
 }
 
 // status returns the leader's answer to ha-sidecar status.
-func (w *world) status() (report status.Report) {
+func (w *world) status() status.Report {
 	w.t.Helper()
-	body, err := w.leader.get(status.Path)
+	return w.statusOf(w.leader)
+}
+
+func (w *world) statusOf(r *replica) (report status.Report) {
+	w.t.Helper()
+	body, err := r.get(status.Path)
 	if err != nil {
 		w.t.Fatalf("asking for the status: %v", err)
 	}

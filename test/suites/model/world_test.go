@@ -88,6 +88,9 @@ type setup struct {
 	olderSidecar bool
 	// detachFence declares that fence for blockDriver, and runs the vendor's attacher. noPower leaves out the power file.
 	detachFence, noPower bool
+	// untested leaves requireProof at its default, and stores no result of a test. In other worlds the storage fences
+	// have passed their tests, and a power file without requireProof accepts untested entries.
+	untested bool
 	// writesHang keeps a fenced volume mounted until the next boot.
 	writesHang bool
 	// storageNodes run the daemons of the storage.
@@ -249,8 +252,9 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 		defer w.close()
 		w.writeFile(cmp.Or(s.file, oneDevice))
 		w.populate(cmp.Or(s.nodes, 5))
+		w.storeTestResults()
 		if s.detachFence {
-			w.declareDetachFence()
+			w.ensureClass(blockDriver, blockDriver)
 		}
 		if s.prepare != nil {
 			w.do(func() { s.prepare(w) })
@@ -280,7 +284,12 @@ func (w *world) close() {
 	}
 }
 
-func (w *world) writeFile(content string) { check(os.WriteFile(w.path, []byte(content), 0o600)) }
+func (w *world) writeFile(content string) {
+	if !w.untested && !strings.Contains(content, "requireProof") {
+		content += "\nrequireProof: false\n"
+	}
+	check(os.WriteFile(w.path, []byte(content), 0o600))
+}
 
 // do runs f as the only one who reads or changes the world.
 func (w *world) do(f func()) {

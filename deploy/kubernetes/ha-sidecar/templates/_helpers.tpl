@@ -342,7 +342,6 @@ ha-sidecar would report the two as a conflict. */}}
 {{/* The boolean flags of failover, each with its key under failover. */}}
 {{- define "ha-sidecar.failoverSwitches" -}}
 trust-node-deletion: trustNodeDeletion
-require-proof: requireProof
 override-pdb: overridePDB
 override-eviction-webhooks: overrideEvictionWebhooks
 {{- end -}}
@@ -373,6 +372,9 @@ override-eviction-webhooks: overrideEvictionWebhooks
 {{- if get $.Values.failover $name }}
 - --{{ $flag }}
 {{- end }}
+{{- end }}
+{{- if eq (toString .Values.failover.requireProof) "false" }}
+- --require-proof=false
 {{- end }}
 - --max-failing-nodes={{ include "ha-sidecar.intOrString" .Values.failover.maxFailingNodes }}
 {{- with .Values.failover.maxSilentNodes }}
