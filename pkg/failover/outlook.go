@@ -3,7 +3,7 @@ package failover
 import (
 	"slices"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )

@@ -7,8 +7,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 )
 
 // sidecarAdvice names inject for a driver whose controller pod the user can change. Otherwise it is empty.

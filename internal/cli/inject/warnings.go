@@ -8,7 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 )
 
 // describeWarnings returns what the change can break, and what would make it useless.

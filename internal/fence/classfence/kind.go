@@ -8,9 +8,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	csitranslation "k8s.io/csi-translation-lib"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 )
 
 // Annotation on a StorageClass declares its Kind.

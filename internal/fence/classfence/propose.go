@@ -5,8 +5,8 @@ import (
 
 	storagev1 "k8s.io/api/storage/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 )
 
 // Propose returns the fence that is worth testing for a class, or None, and a clause that says why. It is advice, and

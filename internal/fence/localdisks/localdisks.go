@@ -9,7 +9,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 )
 
 // ErasedByPlatform reports whether the node runs where a stop usually erases the machine's own disks.

@@ -83,7 +83,7 @@ func (d Driver) notes() string {
 func TestTableOfDriversIsMadeFromTheCatalog(t *testing.T) {
 	const (
 		path   = "../../../docs/setup/choose-a-fence.md"
-		marker = "<!-- make generate writes this table from internal/fence/catalog. -->\n\n"
+		marker = "<!-- make generate writes this table from internal/base/catalog. -->\n\n"
 	)
 	table := head("Storage", "Fence", "The node hangs, or is cut off", "The cord of the server, or of the VM's host, is pulled", "What has run", "Notes")
 	for _, d := range Drivers {

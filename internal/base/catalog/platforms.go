@@ -1,9 +1,5 @@
 package catalog
 
-import (
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
-)
-
 // Platform is what a node's machine runs on.
 type Platform struct {
 	Name string
@@ -23,21 +19,21 @@ const deadHypervisor = "if the hypervisor dies, its VMs can be neither switched 
 
 // BareMetal is servers with a BMC.
 var BareMetal = &Platform{
-	Name: "bare metal", Prefixes: []string{"metal3://", "baremetalhost://", "sidero://", "tinkerbell://"}, Agent: agentspec.Redfish,
+	Name: "bare metal", Prefixes: []string{"metal3://", "baremetalhost://", "sidero://", "tinkerbell://"}, Agent: "redfish",
 	DeadHost: "a BMC loses power with its machine. After a pulled cord, pods move only with a storage fence or a switched outlet (docs/setup/power/outlet.md).",
 }
 
 var (
 	aws = &Platform{
-		Name: "AWS", Prefixes: []string{"aws://", "i-"}, Agent: agentspec.AWS,
+		Name: "AWS", Prefixes: []string{"aws://", "i-"}, Agent: "aws",
 		DeadHost: "an instance whose host has died can stay in the state stopping, and its pods wait until it has stopped.",
 		Advice: "Stopping an EC2 instance erases its instance store, and Karpenter or its Auto Scaling group may then terminate it with its root disk. A node with a local PersistentVolume is spared. " +
 			"If other pods keep data on any disk of the node, as those of Longhorn or Ceph can, label them ha-sidecar.io/failover=disabled.",
 	}
-	vSphere = &Platform{Name: "vSphere", Prefixes: []string{"vsphere://"}, Agent: agentspec.VSphere, DeadHost: deadHypervisor + "vSphere HA.", DetachNeedsHost: true}
-	proxmox = &Platform{Name: "Proxmox", Prefixes: []string{"proxmox://"}, Agent: agentspec.Proxmox, DeadHost: deadHypervisor + "Proxmox HA if all their disks are shared or replicated.", DetachNeedsHost: true}
+	vSphere = &Platform{Name: "vSphere", Prefixes: []string{"vsphere://"}, Agent: "vsphere", DeadHost: deadHypervisor + "vSphere HA.", DetachNeedsHost: true}
+	proxmox = &Platform{Name: "Proxmox", Prefixes: []string{"proxmox://"}, Agent: "proxmox", DeadHost: deadHypervisor + "Proxmox HA if all their disks are shared or replicated.", DetachNeedsHost: true}
 	hetzner = &Platform{
-		Name: "Hetzner Cloud", Prefixes: []string{"hcloud://"}, Agent: agentspec.Hetzner,
+		Name: "Hetzner Cloud", Prefixes: []string{"hcloud://"}, Agent: "hetzner",
 		DeadHost: "if a server's host dies, its pods wait until Hetzner reports the server as off, or detaches its volumes.",
 	}
 	hetznerRobot = &Platform{Name: "Hetzner's dedicated servers", Prefixes: []string{"hrobot://", "hcloud://bm-"}}
