@@ -11,11 +11,8 @@
 {{- $removable := list $hold (print $outOfService (ternary ":.*" "[.:].*" (not $cluster))) }}
 {{- $removable = append $removable `node\.kubernetes\.io/out-of-service=confirmed-off\..+:NoExecute` }}
 {{- $addable := list $hold }}
-{{- /* This taint removes pods. Beside a driver, only an older version sets it, during an upgrade. */}}
-{{- if not (include "ha-sidecar.mayRemovePods" .) }}
-{{- else if not $cluster }}
-{{- $addable = append $addable (print $outOfService ":NoSchedule") }}
-{{- else if include "ha-sidecar.powerSecret" . }}
+{{- /* With this taint, Kubernetes deletes a node's pods and detaches its volumes. Only the power fence sets it. */}}
+{{- if and $cluster (include "ha-sidecar.powerSecret" .) (include "ha-sidecar.mayRemovePods" .) }}
 {{- $addable = append $addable (print $outOfService `\..+:NoExecute`) }}
 {{- end }}
 {{- $remedy := include "ha-sidecar.policyRemedy" . }}
