@@ -1,8 +1,6 @@
 # The values that deploy/kubernetes/ha-sidecar-cluster.yaml is rendered with: failover for all drivers.
 cluster:
   enabled: true
-failover:
-  requireProof: true
 sidecar:
   image: {repository: registry.example.com/ha-sidecar}
 rbac:

@@ -133,7 +133,7 @@ rules:
     verbs: [get]
 ---
 # Source: ha-sidecar/templates/rbac-failover.yaml
-# Holding nodes and moving pods: all dangerous verbs are in this role. Observe mode only releases holds,
+# Holding nodes and moving pods: all dangerous verbs are in this role and in tolerations. Observe mode only releases holds,
 # unless it has to finish a move that enforce has begun.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -281,6 +281,27 @@ rules:
     resources: [csidrivers, volumeattachments]
     verbs: [list]
 ---
+# Source: ha-sidecar/templates/rbac-tolerations.yaml
+# Keeps Kubernetes from starting a second writer. Without its policy, this role could change the image of any pod.
+# It stays in observe mode, which restores the tolerations.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: ha-sidecar:ha-sidecar-tolerations
+  annotations:
+    ha-sidecar.io/limited-by: ha-sidecar-ha-sidecar-tolerations
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [patch]
+---
 # Source: ha-sidecar/templates/rbac-cluster.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -426,6 +447,27 @@ roleRef:
 subjects:
   - {kind: ServiceAccount, name: ha-sidecar-node-monitor, namespace: ha-sidecar}
 ---
+# Source: ha-sidecar/templates/rbac-tolerations.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: ha-sidecar:ha-sidecar-tolerations
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: ha-sidecar:ha-sidecar-tolerations
+subjects:
+  - kind: ServiceAccount
+    name: ha-sidecar
+    namespace: ha-sidecar
+---
 # Source: ha-sidecar/templates/rbac-core.yaml
 # The leases: ours, and those of the sidecars that are replaced.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -468,6 +510,30 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, list, watch]
+---
+# Source: ha-sidecar/templates/rbac-holds.yaml
+# The ConfigMap in which holds outlive their Nodes. Observe mode only removes those that have ended.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: ha-sidecar-holds
+  namespace: ha-sidecar
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+rules:
+  # resourceNames cannot restrict create.
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [create]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [ha-sidecar-holds-cluster]
+    verbs: [get, update]
 ---
 # Source: ha-sidecar/templates/rbac-keepoff.yaml
 # The names that the policy keep-off denies. Observe mode only removes those whose hold has ended.
@@ -596,6 +662,28 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: ha-sidecar:ha-sidecar-heartbeats
+subjects:
+  - kind: ServiceAccount
+    name: ha-sidecar
+    namespace: ha-sidecar
+---
+# Source: ha-sidecar/templates/rbac-holds.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: ha-sidecar-holds
+  namespace: ha-sidecar
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: ha-sidecar-holds
 subjects:
   - kind: ServiceAccount
     name: ha-sidecar
@@ -985,7 +1073,7 @@ spec:
         resources: [configmaps]
         scope: "*"
   validations:
-    - expression: object.metadata.name.matches(r'^(ha-sidecar-fences-cluster|ha-sidecar-keep-off|ha-sidecar-power-(stopped|proofs|offs))$')
+    - expression: object.metadata.name.matches(r'^(ha-sidecar-(fences|holds)-cluster|ha-sidecar-keep-off|ha-sidecar-power-(stopped|proofs|offs))$')
       reason: Forbidden
       message: ha-sidecar may write only its own ConfigMaps. If the driver needs this one, set rbac.admissionPolicy=false
 ---
@@ -1328,6 +1416,110 @@ spec:
       reason: Forbidden
       message: ha-sidecar may only mark a Pod as Failed and disrupted. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
 ---
+# Source: ha-sidecar/templates/policy-tolerations.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: ha-sidecar-ha-sidecar-tolerations
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - name: tolerations
+      expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar'
+  matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [UPDATE]
+        resources: [pods]
+        scope: "*"
+  variables:
+    - name: metadataAfter
+      expression: dyn(object.metadata)
+    - name: specAfter
+      expression: dyn(object.spec)
+    - name: annotationsAfter
+      expression: object.metadata.?annotations.orValue({})
+    - name: tolerationsAfter
+      expression: >-
+        object.spec.?tolerations.orValue([]).map(t,
+          [t.?key.orValue(''), t.?operator.orValue(''), t.?value.orValue(''), t.?effect.orValue('')])
+    - name: secondsAfter
+      expression: >-
+        object.spec.?tolerations.orValue([]).map(t, has(t.tolerationSeconds) ? string(t.tolerationSeconds) : '')
+    - name: metadataBefore
+      expression: dyn(oldObject.metadata)
+    - name: specBefore
+      expression: dyn(oldObject.spec)
+    - name: annotationsBefore
+      expression: oldObject.metadata.?annotations.orValue({})
+    - name: tolerationsBefore
+      expression: >-
+        oldObject.spec.?tolerations.orValue([]).map(t,
+          [t.?key.orValue(''), t.?operator.orValue(''), t.?value.orValue(''), t.?effect.orValue('')])
+    - name: secondsBefore
+      expression: >-
+        oldObject.spec.?tolerations.orValue([]).map(t, has(t.tolerationSeconds) ? string(t.tolerationSeconds) : '')
+    # Kubernetes 1.31 cannot compare two lists by index. So one list becomes a pattern in which each number is optional.
+    - name: onlyRemoves
+      expression: variables.secondsAfter.join(',').matches('^(' + variables.secondsBefore.join(')?,(') + ')?$')
+    - name: onlyRestores
+      expression: variables.secondsBefore.join(',').matches('^(' + variables.secondsAfter.join(')?,(') + ')?$')
+    - name: changed
+      expression: >-
+        variables.annotationsBefore.filter(k, !(k in variables.annotationsAfter)) +
+        variables.annotationsAfter.filter(k, variables.annotationsBefore[?k] != variables.annotationsAfter[?k])
+    - name: own
+      expression: "'tolerations.ha-sidecar.io/cluster'"
+    # The annotation that the request is about: the one that it changes, or else one that the pod has.
+    - name: key
+      expression: >-
+        string((variables.changed + variables.annotationsBefore.filter(k, k == variables.own) +
+          variables.annotationsBefore.filter(k, k.startsWith('tolerations.ha-sidecar.io/')) + [variables.own])[0])
+    - name: mayRestore
+      expression: variables.key == variables.own
+    - name: mayRemove
+      expression: "variables.key == variables.own ? true : false"
+  validations:
+    - expression: >-
+        variables.metadataBefore == variables.metadataAfter ||
+        (variables.metadataBefore.filter(k, !(k in variables.metadataAfter)) +
+          variables.metadataAfter.filter(k, !(k in variables.metadataBefore) || variables.metadataBefore[k] != variables.metadataAfter[k])
+        ).all(k, k in ['annotations', 'generation', 'managedFields', 'resourceVersion'])
+      reason: Forbidden
+      message: ha-sidecar may not change this part of a Pod's metadata. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: >-
+        variables.specBefore == variables.specAfter ||
+        (variables.specBefore.filter(k, !(k in variables.specAfter)) +
+          variables.specAfter.filter(k, !(k in variables.specBefore) || variables.specBefore[k] != variables.specAfter[k])
+        ).all(k, k in ['tolerations'])
+      reason: Forbidden
+      message: ha-sidecar may not change this part of a Pod's spec. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: size(variables.changed) <= 1 && variables.mayRestore
+      reason: Forbidden
+      message: ha-sidecar may change only its own annotation of a Pod. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: >-
+        variables.tolerationsBefore == variables.tolerationsAfter && (variables.secondsBefore == variables.secondsAfter ||
+          variables.onlyRemoves && variables.key in variables.annotationsAfter ||
+          variables.onlyRestores && variables.key in variables.annotationsBefore)
+      reason: Forbidden
+      message: ha-sidecar may only remove the tolerationSeconds of a Pod with its annotation, and restore them. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: >-
+        variables.mayRemove ||
+        variables.onlyRestores && variables.changed.all(k, !(k in variables.annotationsAfter))
+      reason: Forbidden
+      message: unless failover.mode is enforce, ha-sidecar may only restore the tolerationSeconds of a Pod. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+---
 # Source: ha-sidecar/templates/policy-volumes.yaml
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -1610,6 +1802,23 @@ metadata:
     app.kubernetes.io/managed-by: Helm
 spec:
   policyName: ha-sidecar-ha-sidecar-pods
+  validationActions: [Deny]
+---
+# Source: ha-sidecar/templates/policy-tolerations.yaml
+# RBAC cannot limit a patch to the tolerations of a pod. This policy does. Never delete it before the role tolerations.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: ha-sidecar-ha-sidecar-tolerations
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+spec:
+  policyName: ha-sidecar-ha-sidecar-tolerations
   validationActions: [Deny]
 ---
 # Source: ha-sidecar/templates/policy-volumes.yaml

@@ -525,7 +525,7 @@ spec:
         resources: [configmaps]
         scope: "*"
   validations:
-    - expression: object.metadata.name.matches(r'^(ha-sidecar-journal-local-csi-example-com[-.].+|ha-sidecar-fences-local\.csi\.example\.com)$')
+    - expression: object.metadata.name.matches(r'^(ha-sidecar-journal-local-csi-example-com[-.].+|ha-sidecar-(fences|holds)-local\.csi\.example\.com)$')
       reason: Forbidden
       message: ha-sidecar may write only its own ConfigMaps. If the driver needs this one, set rbac.admissionPolicy=false
 ---

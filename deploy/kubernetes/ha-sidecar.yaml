@@ -20,6 +20,20 @@ spec:
       app.kubernetes.io/name: ha-sidecar
       app.kubernetes.io/instance: csi
 ---
+# Source: ha-sidecar/templates/nodemonitor.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: csi-ha-sidecar-node-monitor
+  namespace: csi-example
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+---
 # Source: ha-sidecar/templates/serviceaccount.yaml
 apiVersion: v1
 kind: ServiceAccount
@@ -117,7 +131,7 @@ rules:
     verbs: [get]
 ---
 # Source: ha-sidecar/templates/rbac-failover.yaml
-# Holding nodes and moving pods: all dangerous verbs are in this role. Observe mode only releases holds,
+# Holding nodes and moving pods: all dangerous verbs are in this role and in tolerations. Observe mode only releases holds,
 # unless it has to finish a move that enforce has begun.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -176,6 +190,31 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [patch]
+---
+# Source: ha-sidecar/templates/rbac-nodemonitor.yaml
+# The node monitor reads whether its node is held and still has a volume, and reports on its
+# own CSINode.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: csi-example:csi-ha-sidecar-node-monitor
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+rules:
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get]
+  - apiGroups: [storage.k8s.io]
+    resources: [volumeattachments]
+    verbs: [get]
+  - apiGroups: [storage.k8s.io]
+    resources: [csinodes]
+    verbs: [get, patch]
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 # Provision and delete. Claims are patched to select a node, to reschedule, and to protect the source of
@@ -252,6 +291,27 @@ rules:
   - apiGroups: [storage.k8s.io]
     resources: [csidrivers, volumeattachments]
     verbs: [list]
+---
+# Source: ha-sidecar/templates/rbac-tolerations.yaml
+# Keeps Kubernetes from starting a second writer. Without its policy, this role could change the image of any pod.
+# It stays in observe mode, which restores the tolerations.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: csi-example:csi-ha-sidecar-tolerations
+  annotations:
+    ha-sidecar.io/limited-by: csi-example-csi-ha-sidecar-tolerations
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [patch]
 ---
 # Source: ha-sidecar/templates/rbac-attacher.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -358,6 +418,25 @@ subjects:
     name: csi-ha-sidecar
     namespace: csi-example
 ---
+# Source: ha-sidecar/templates/rbac-nodemonitor.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: csi-example:csi-ha-sidecar-node-monitor
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: csi-example:csi-ha-sidecar-node-monitor
+subjects:
+  - {kind: ServiceAccount, name: csi-ha-sidecar-node-monitor, namespace: csi-example}
+---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -374,6 +453,27 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
   name: csi-example:csi-ha-sidecar-provisioner
+subjects:
+  - kind: ServiceAccount
+    name: csi-ha-sidecar
+    namespace: csi-example
+---
+# Source: ha-sidecar/templates/rbac-tolerations.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: csi-example:csi-ha-sidecar-tolerations
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: csi-example:csi-ha-sidecar-tolerations
 subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
@@ -424,6 +524,50 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, list, watch]
+---
+# Source: ha-sidecar/templates/rbac-holds.yaml
+# The ConfigMap in which holds outlive their Nodes. Observe mode only removes those that have ended.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: csi-ha-sidecar-holds
+  namespace: csi-example
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+rules:
+  # resourceNames cannot restrict create.
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [create]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [ha-sidecar-holds-csi.example.com]
+    verbs: [get, update]
+---
+# Source: ha-sidecar/templates/rbac-proofs.yaml
+# The results of fence test, which only its user writes.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: csi-ha-sidecar-proofs
+  namespace: csi-example
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [ha-sidecar-fence-proofs]
+    verbs: [get]
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 # The journal of volumes that are being created.
@@ -509,6 +653,50 @@ subjects:
     name: csi-ha-sidecar
     namespace: csi-example
 ---
+# Source: ha-sidecar/templates/rbac-holds.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: csi-ha-sidecar-holds
+  namespace: csi-example
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: csi-ha-sidecar-holds
+subjects:
+  - kind: ServiceAccount
+    name: csi-ha-sidecar
+    namespace: csi-example
+---
+# Source: ha-sidecar/templates/rbac-proofs.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: csi-ha-sidecar-proofs
+  namespace: csi-example
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: csi-ha-sidecar-proofs
+subjects:
+  - kind: ServiceAccount
+    name: csi-ha-sidecar
+    namespace: csi-example
+---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -530,6 +718,104 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
+---
+# Source: ha-sidecar/templates/nodemonitor.yaml
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: csi-ha-sidecar-node-monitor
+  namespace: csi-example
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+spec:
+  updateStrategy:
+    rollingUpdate: {maxUnavailable: 10%}
+  selector:
+    matchLabels: {app.kubernetes.io/name: ha-sidecar-node-monitor, app.kubernetes.io/instance: csi}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: ha-sidecar-node-monitor, app.kubernetes.io/instance: csi}
+    spec:
+      # Lets the monitor check whether any process still uses a fenced volume or a dead mount.
+      hostPID: true
+      serviceAccountName: csi-ha-sidecar-node-monitor
+      nodeSelector:
+        kubernetes.io/os: linux
+      # These nodes run no DaemonSet, so its rollout would never end.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
+                  - {key: type, operator: NotIn, values: [virtual-kubelet]}
+      # The monitor must run wherever the driver may, regardless of taints.
+      tolerations:
+        - operator: Exists
+      containers:
+        -
+          name: ha-sidecar-node-monitor
+          image: registry.example.com/ha-sidecar:0.2.0
+          imagePullPolicy: IfNotPresent
+          args:
+            - node-monitor
+            - --driver-name=csi.example.com
+            - --kubelet-dir=/var/lib/kubelet
+            - --interval=10s
+            - --timeout=15s
+            - --write-probe=false
+            - --http-endpoint=:8081
+            - --v=2
+          env:
+            - name: NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            # The report names the pod, so that ha-sidecar notices when this container is not ready.
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            # The pod's own directory proves that --kubelet-dir is the kubelet's.
+            - name: POD_UID
+              valueFrom: {fieldRef: {fieldPath: metadata.uid}}
+          ports:
+            - {name: node-monitor, containerPort: 8081}
+          readinessProbe:
+            httpGet: {path: /readyz, port: node-monitor}
+          livenessProbe:
+            httpGet: {path: /healthz, port: node-monitor}
+            periodSeconds: 20
+            failureThreshold: 3
+          resources:
+            requests:
+              cpu: 5m
+              memory: 64Mi
+          securityContext:
+            # The kubelet's directory belongs to root.
+            runAsUser: 0
+            runAsNonRoot: false
+            readOnlyRootFilesystem: true
+            # Only a privileged container can open block devices.
+            privileged: true
+          # The default is below /dev, where no file can be created.
+          terminationMessagePath: /termination-log
+          volumeMounts:
+            # Same path as on the host. The propagation makes later mounts visible.
+            - {name: ha-sidecar-kubelet, mountPath: /var/lib/kubelet, mountPropagation: HostToContainer}
+            - {name: ha-sidecar-dev, mountPath: /dev, readOnly: true}
+            # A privileged container would get a writable one.
+            - {name: ha-sidecar-sys, mountPath: /sys, readOnly: true}
+      volumes:
+        - name: ha-sidecar-kubelet
+          hostPath: {path: /var/lib/kubelet, type: Directory}
+        - name: ha-sidecar-dev
+          hostPath: {path: /dev, type: Directory}
+        - name: ha-sidecar-sys
+          hostPath: {path: /sys, type: Directory}
 ---
 # Source: ha-sidecar/templates/deployment.yaml
 apiVersion: apps/v1
@@ -877,7 +1163,7 @@ spec:
         resources: [configmaps]
         scope: "*"
   validations:
-    - expression: object.metadata.name.matches(r'^(ha-sidecar-journal-csi-example-com[-.].+|ha-sidecar-fences-csi\.example\.com)$')
+    - expression: object.metadata.name.matches(r'^(ha-sidecar-journal-csi-example-com[-.].+|ha-sidecar-(fences|holds)-csi\.example\.com)$')
       reason: Forbidden
       message: ha-sidecar may write only its own ConfigMaps. If the driver needs this one, set rbac.admissionPolicy=false
 ---
@@ -984,7 +1270,7 @@ spec:
       reason: Forbidden
       message: ha-sidecar may change only its own annotations of a Node. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
     - expression: >-
-        variables.taintsAfter.all(t, t in variables.taintsBefore || t.matches(r'^((?i:fenced\.ha-sidecar\.io/csi\.example\.com)=.*:NoSchedule|node\.kubernetes\.io/out-of-service=ha-sidecar:NoSchedule)$')) &&
+        variables.taintsAfter.all(t, t in variables.taintsBefore || t.matches(r'^((?i:fenced\.ha-sidecar\.io/csi\.example\.com)=.*:NoSchedule)$')) &&
         variables.taintsBefore.all(t, t in variables.taintsAfter || t.matches(r'^((?i:fenced\.ha-sidecar\.io/csi\.example\.com)=.*:NoSchedule|node\.kubernetes\.io/out-of-service=ha-sidecar:.*|node\.kubernetes\.io/out-of-service=confirmed-off\..+:NoExecute)$'))
       reason: Forbidden
       message: ha-sidecar may change only its own taints of a Node. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
@@ -1192,6 +1478,116 @@ spec:
       reason: Forbidden
       message: ha-sidecar may change only its own finalizers of a VolumeSnapshot. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
 ---
+# Source: ha-sidecar/templates/policy-tolerations.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: csi-example-csi-ha-sidecar-tolerations
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - name: tolerations
+      expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
+  matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [UPDATE]
+        resources: [pods]
+        scope: "*"
+  variables:
+    - name: metadataAfter
+      expression: dyn(object.metadata)
+    - name: specAfter
+      expression: dyn(object.spec)
+    - name: annotationsAfter
+      expression: object.metadata.?annotations.orValue({})
+    - name: tolerationsAfter
+      expression: >-
+        object.spec.?tolerations.orValue([]).map(t,
+          [t.?key.orValue(''), t.?operator.orValue(''), t.?value.orValue(''), t.?effect.orValue('')])
+    - name: secondsAfter
+      expression: >-
+        object.spec.?tolerations.orValue([]).map(t, has(t.tolerationSeconds) ? string(t.tolerationSeconds) : '')
+    - name: metadataBefore
+      expression: dyn(oldObject.metadata)
+    - name: specBefore
+      expression: dyn(oldObject.spec)
+    - name: annotationsBefore
+      expression: oldObject.metadata.?annotations.orValue({})
+    - name: tolerationsBefore
+      expression: >-
+        oldObject.spec.?tolerations.orValue([]).map(t,
+          [t.?key.orValue(''), t.?operator.orValue(''), t.?value.orValue(''), t.?effect.orValue('')])
+    - name: secondsBefore
+      expression: >-
+        oldObject.spec.?tolerations.orValue([]).map(t, has(t.tolerationSeconds) ? string(t.tolerationSeconds) : '')
+    # Kubernetes 1.31 cannot compare two lists by index. So one list becomes a pattern in which each number is optional.
+    - name: onlyRemoves
+      expression: variables.secondsAfter.join(',').matches('^(' + variables.secondsBefore.join(')?,(') + ')?$')
+    - name: onlyRestores
+      expression: variables.secondsBefore.join(',').matches('^(' + variables.secondsAfter.join(')?,(') + ')?$')
+    - name: changed
+      expression: >-
+        variables.annotationsBefore.filter(k, !(k in variables.annotationsAfter)) +
+        variables.annotationsAfter.filter(k, variables.annotationsBefore[?k] != variables.annotationsAfter[?k])
+    - name: own
+      expression: "'tolerations.ha-sidecar.io/csi.example.com'"
+    # The annotation that the request is about: the one that it changes, or else one that the pod has.
+    - name: key
+      expression: >-
+        string((variables.changed + variables.annotationsBefore.filter(k, k == variables.own) +
+          variables.annotationsBefore.filter(k, k.startsWith('tolerations.ha-sidecar.io/')) + [variables.own])[0])
+    # The chart never grants update. A driver that has it can change this pod anyway.
+    - name: lifted
+      expression: authorizer.requestResource.check('update').allowed()
+    # The sidecar of another driver may share the account. Its own role says what it may do with its annotation.
+    - name: other
+      expression: authorizer.group('ha-sidecar.io').resource('tolerations').name(variables.key)
+    - name: mayRestore
+      expression: variables.key == variables.own || variables.other.check('restore').allowed()
+    - name: mayRemove
+      expression: "variables.key == variables.own ? true : variables.other.check('remove').allowed()"
+  validations:
+    - expression: >-
+        variables.metadataBefore == variables.metadataAfter ||
+        (variables.metadataBefore.filter(k, !(k in variables.metadataAfter)) +
+          variables.metadataAfter.filter(k, !(k in variables.metadataBefore) || variables.metadataBefore[k] != variables.metadataAfter[k])
+        ).all(k, k in ['annotations', 'generation', 'managedFields', 'resourceVersion']) || variables.lifted
+      reason: Forbidden
+      message: ha-sidecar may not change this part of a Pod's metadata. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: >-
+        variables.specBefore == variables.specAfter ||
+        (variables.specBefore.filter(k, !(k in variables.specAfter)) +
+          variables.specAfter.filter(k, !(k in variables.specBefore) || variables.specBefore[k] != variables.specAfter[k])
+        ).all(k, k in ['tolerations']) || variables.lifted
+      reason: Forbidden
+      message: ha-sidecar may not change this part of a Pod's spec. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: size(variables.changed) <= 1 && variables.mayRestore || variables.lifted
+      reason: Forbidden
+      message: ha-sidecar may change only its own annotation of a Pod. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: >-
+        variables.tolerationsBefore == variables.tolerationsAfter && (variables.secondsBefore == variables.secondsAfter ||
+          variables.onlyRemoves && variables.key in variables.annotationsAfter ||
+          variables.onlyRestores && variables.key in variables.annotationsBefore) || variables.lifted
+      reason: Forbidden
+      message: ha-sidecar may only remove the tolerationSeconds of a Pod with its annotation, and restore them. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: >-
+        variables.mayRemove ||
+        variables.onlyRestores && variables.changed.all(k, !(k in variables.annotationsAfter)) || variables.lifted
+      reason: Forbidden
+      message: unless failover.mode is enforce, ha-sidecar may only restore the tolerationSeconds of a Pod. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+---
 # Source: ha-sidecar/templates/policy-volumes.yaml
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -1293,6 +1689,52 @@ spec:
         variables.lifted
       reason: Forbidden
       message: ha-sidecar may change only its own finalizers of a PersistentVolume. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+---
+# Source: ha-sidecar/templates/rbac-nodemonitor.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: csi-example-csi-ha-sidecar-node-monitor
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - name: node-monitor
+      expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar-node-monitor'
+  matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
+    namespaceSelector: {}
+    resourceRules:
+      - apiGroups: [storage.k8s.io]
+        apiVersions: ["*"]
+        operations: [UPDATE]
+        resources: [csinodes]
+        scope: "*"
+  variables:
+    - name: node
+      expression: request.userInfo.extra[?'authentication.kubernetes.io/node-name'][?0].orValue('')
+    - name: before
+      expression: oldObject.metadata.?annotations.orValue({})
+    - name: after
+      expression: object.metadata.?annotations.orValue({})
+  validations:
+    - expression: variables.node == object.metadata.name
+      messageExpression: "'a node monitor may only report about its own node, which is ' + (variables.node == '' ? 'not named by its token' : variables.node)"
+    - expression: >-
+        object.spec == oldObject.spec &&
+        object.metadata.?labels.orValue({}) == oldObject.metadata.?labels.orValue({}) &&
+        object.metadata.?finalizers.orValue([]) == oldObject.metadata.?finalizers.orValue([]) &&
+        object.metadata.?ownerReferences.orValue([]) == oldObject.metadata.?ownerReferences.orValue([]) &&
+        variables.after.all(k, k == 'nodereport.ha-sidecar.io/csi.example.com' || k in variables.before && variables.before[k] == variables.after[k]) &&
+        variables.before.all(k, k == 'nodereport.ha-sidecar.io/csi.example.com' || k in variables.after)
+      message: a node monitor may only change the annotation nodereport.ha-sidecar.io/csi.example.com
 ---
 # Source: ha-sidecar/templates/policy-attachments.yaml
 # Without its attacher's finalizer, a VolumeAttachment would vanish while its node can still write.
@@ -1413,6 +1855,23 @@ spec:
   policyName: csi-example-csi-ha-sidecar-snapshots
   validationActions: [Deny]
 ---
+# Source: ha-sidecar/templates/policy-tolerations.yaml
+# RBAC cannot limit a patch to the tolerations of a pod. This policy does. Never delete it before the role tolerations.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: csi-example-csi-ha-sidecar-tolerations
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+spec:
+  policyName: csi-example-csi-ha-sidecar-tolerations
+  validationActions: [Deny]
+---
 # Source: ha-sidecar/templates/policy-volumes.yaml
 # A change of a PersistentVolume's claim and reclaim policy would delete its data.
 apiVersion: admissionregistration.k8s.io/v1
@@ -1428,4 +1887,22 @@ metadata:
     app.kubernetes.io/managed-by: Helm
 spec:
   policyName: csi-example-csi-ha-sidecar-volumes
+  validationActions: [Deny]
+---
+# Source: ha-sidecar/templates/rbac-nodemonitor.yaml
+# RBAC cannot limit a monitor to its own node. This policy does, and allows no other change to a
+# CSINode.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: csi-example-csi-ha-sidecar-node-monitor
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+spec:
+  policyName: csi-example-csi-ha-sidecar-node-monitor
   validationActions: [Deny]

@@ -83,8 +83,8 @@ health:
 
 # Finds volumes that fail on a node, with any driver: see docs/setup/node-monitor.md.
 nodeMonitor:
-  # -- Run "ha-sidecar node-monitor" on the nodes, with the permissions that it needs. null: only with
-  # cluster.enabled, and for an injected sidecar that can move pods.
+  # -- Run "ha-sidecar node-monitor" on the nodes, with the permissions that it needs. null: wherever pods
+  # can move, so not with failover.mode=off. Its namespace must admit privileged pods.
   enabled: null
   # -- false: include the template ha-sidecar.nodeMonitorContainer in the DaemonSet of the driver's node
   # plugin instead.
@@ -163,6 +163,9 @@ serviceAccount:
   name: ""
   # -- Whether the driver itself may write Kubernetes objects with an existing account. inject finds that out.
   driverWrites: true
+  # -- Whether the driver's roles allow patch of pods, but not update. The policy tolerations would deny its patches, so
+  # the chart leaves out that policy and its role. inject finds that out, and so does Helm for roles that exist.
+  driverPatchesPods: false
   # -- Such as {eks.amazonaws.com/role-arn: ARN}, which gives the AWS agent its role.
   annotations: {}
 
@@ -176,7 +179,9 @@ rbac:
   # ha-sidecar.container. Set true to leave enforce with helm template or Argo CD, which find nothing.
   finishMoves: null
   # -- Limit the ServiceAccount to ha-sidecar's own keys on Nodes and its own ConfigMaps. Set false if the
-  # driver writes others with this account. null: on with serviceAccount.create, or without serviceAccount.driverWrites.
+  # driver writes others with this account. null: on with serviceAccount.create, or without serviceAccount.driverWrites;
+  # the policy tolerations is on with any account. With false, ha-sidecar may not patch pods, and so cannot keep
+  # Kubernetes from starting a second writer.
   admissionPolicy: null
 
 deployment:

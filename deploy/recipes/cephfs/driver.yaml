@@ -13,9 +13,8 @@ provisioner:
       - controllers=*,-provisioner
       # Before you enforce, remove rbac.finishMoves from ha-sidecar.yaml and upgrade that release.
       - failover-mode=observe
-      # Before you enforce, check which addresses are blocked: docs/setup/ceph.md.
+      # The fence is set only once all addresses of a node are known: docs/setup/ceph.md.
       - fence=network
-      - require-proof=true
       - csi-addons-address=/csi/csi-addons.sock
       # kubectl ha-sidecar status needs this. No other container of the pod may use the port.
       - http-endpoint=:8090

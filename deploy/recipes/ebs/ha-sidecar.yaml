@@ -8,7 +8,6 @@ sidecar:
   controllers: ["*", -provisioner]
   # As in driver.yaml, for monitoring.podMonitor.
   httpPort: 3303
-nodeMonitor: {enabled: true}
 rbac:
   # No right to delete pods. Remove this line, and upgrade, before you enforce in driver.yaml.
   finishMoves: false

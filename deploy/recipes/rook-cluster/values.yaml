@@ -3,7 +3,5 @@ cluster:
   enabled: true
   # By the names of your StorageClasses.
   fences: {ceph-block: network, ceph-filesystem: network}
-failover:
-  requireProof: true
 sidecar:
   image: {repository: registry.example.com/ha-sidecar, tag: 0.2.0}

@@ -14,9 +14,8 @@ spec:
         - --controllers=*,-provisioner
         # Before you enforce, remove rbac.finishMoves from ha-sidecar.yaml and upgrade that release.
         - --failover-mode=observe
-        # Before you enforce, check which addresses are blocked.
+        # The fence is set only once all addresses of a node are known: docs/setup/ceph.md.
         - --fence=network
-        - --require-proof
         - --csi-addons-address=/csi/csi-addons.sock
         # A new leader waits this long for the calls of the last one.
         - --timeout=15s

@@ -8,7 +8,6 @@ sidecar:
   controllers: ["*", -provisioner]
   # As in driver.yaml, for monitoring.podMonitor.
   httpPort: 8090
-nodeMonitor: {enabled: true}
 failover: {fence: network}
 rbac:
   # Where the StorageClass's controller-expand secret is. The fence uses that Ceph user.

@@ -58,6 +58,9 @@ func (p *plan) includeText() (string, error) {
 	if len(p.target.pod().ImagePullSecrets) > 0 {
 		arguments = append(arguments, `"imagePullSecrets" .Values.imagePullSecrets`)
 	}
+	if p.roleThatPatchesPods() != "" {
+		arguments = append(arguments, `"patchesPods" true`)
+	}
 	arguments = append(arguments, `"args" (list `+strings.Join(p.quotedArgsForChart(), " ")+")")
 
 	return fmt.Sprintf(includeTemplate, strings.Join(arguments, " "), names(p.replaced)), nil

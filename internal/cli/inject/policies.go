@@ -25,14 +25,11 @@ func (p *plan) whyNoPolicies() string {
 			return fmt.Sprintf("container %s or %s may write objects that they protect", others[0].Name, others[1].Name)
 		}
 	}
-	bindings := filter(p.bindings, func(binding rbacv1.RoleBinding) bool {
-		return slices.ContainsFunc(binding.Subjects, func(s rbacv1.Subject) bool { return s.Kind == rbacv1.ServiceAccountKind && s.Name == account })
-	})
-	if len(bindings) == 0 {
+	roles := p.rolesOfAccount()
+	if len(roles) == 0 {
 		return "the driver's roles are not in the input"
 	}
-	for _, binding := range bindings {
-		role := binding.RoleRef.Kind + "/" + binding.RoleRef.Name
+	for _, role := range roles {
 		if len(p.rules[role]) == 0 {
 			return "the rules of " + role + " are not in the input"
 		}
@@ -41,6 +38,41 @@ func (p *plan) whyNoPolicies() string {
 		}
 	}
 	return ""
+}
+
+// rolesOfAccount returns the roles that the input binds to the driver's ServiceAccount, each as KIND/NAME.
+func (p *plan) rolesOfAccount() (roles []string) {
+	isAccount := func(s rbacv1.Subject) bool {
+		return s.Kind == rbacv1.ServiceAccountKind && s.Name == p.target.account()
+	}
+	for _, binding := range p.bindings {
+		if slices.ContainsFunc(binding.Subjects, isAccount) {
+			roles = append(roles, binding.RoleRef.Kind+"/"+binding.RoleRef.Name)
+		}
+	}
+	return roles
+}
+
+// roleThatPatchesPods returns a role of the driver that allows patch but not update of pods, or "". The chart's policy
+// for tolerations exempts only an account that may update pods, so it would deny this driver's patches.
+func (p *plan) roleThatPatchesPods() string {
+	for _, role := range p.rolesOfAccount() {
+		patches := slices.ContainsFunc(p.rules[role], func(rule rbacv1.PolicyRule) bool { return allowsOnPods(rule, "patch") })
+		updatesAll := slices.ContainsFunc(p.rules[role], func(rule rbacv1.PolicyRule) bool {
+			return allowsOnPods(rule, "update") && len(rule.ResourceNames) == 0
+		})
+		if patches && !updatesAll {
+			return role
+		}
+	}
+	return ""
+}
+
+func allowsOnPods(rule rbacv1.PolicyRule, verb string) bool {
+	covers := func(list []string, item string) bool {
+		return slices.Contains(list, item) || slices.Contains(list, "*")
+	}
+	return covers(rule.APIGroups, "") && covers(rule.Resources, "pods") && covers(rule.Verbs, verb)
 }
 
 // isUnknownProgram is true for the driver, and for any controller that its vendor has added.

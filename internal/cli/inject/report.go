@@ -69,10 +69,14 @@ func (p *plan) describeLimits() (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s belongs to %s %s, whose operator will probably undo this change.", p.target, owner.Kind, owner.Name))
 	}
 	if why := p.whyNoPolicies(); why != "" {
-		lines = append(lines, "The chart's admission policies stay off, because "+why+".")
+		lines = append(lines, "Most of the chart's admission policies stay off, because "+why+".")
 	}
 	if why := p.whyNoFailover(); why != "" {
 		return append(lines, "This ha-sidecar moves no pods, because "+why+".")
+	}
+	if role := p.roleThatPatchesPods(); role != "" {
+		lines = append(lines, role+" lets the driver patch pods, so the chart neither grants nor limits that. "+
+			"ha-sidecar keeps Kubernetes from starting a second writer only if that role applies to all pods.")
 	}
 	if slices.ContainsFunc(p.target.containers(), func(c v1.Container) bool { return c.Name == "podmon" }) {
 		lines = append(lines, "Container podmon also moves pods off failed nodes. Let only one of the two do that.")

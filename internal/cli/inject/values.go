@@ -32,9 +32,10 @@ type values struct {
 		} `json:"imageTest"`
 	} `json:"deployment"`
 	ServiceAccount struct {
-		Create       bool   `json:"create"`
-		Name         string `json:"name"`
-		DriverWrites bool   `json:"driverWrites"`
+		Create            bool   `json:"create"`
+		Name              string `json:"name"`
+		DriverWrites      bool   `json:"driverWrites"`
+		DriverPatchesPods bool   `json:"driverPatchesPods"`
 	} `json:"serviceAccount"`
 	Driver struct {
 		Name string `json:"name"`
@@ -76,6 +77,7 @@ func (p *plan) values() (v values) {
 
 	v.ServiceAccount.Name = p.target.account()
 	v.ServiceAccount.DriverWrites = p.whyNoPolicies() != ""
+	v.ServiceAccount.DriverPatchesPods = p.roleThatPatchesPods() != ""
 
 	v.Sidecar.Image.Repository, v.Sidecar.Image.Tag, v.Sidecar.Image.Digest = release.SplitImage(p.image)
 	v.Sidecar.Controllers = strings.Split(p.flags.valueOr("controllers", "*"), ",")

@@ -59,26 +59,6 @@ func TestClusterNeedsOnlyTheImage(t *testing.T) {
 	}
 }
 
-func TestNodeMonitorIsOnByDefaultOnlyInTheCluster(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		values []string
-		want   bool
-	}{
-		"cluster":           {cluster(), true},
-		"cluster, disabled": {cluster("nodeMonitor.enabled=false"), false},
-		"sidecar":           {with(), false},
-		"sidecar, enabled":  {with("nodeMonitor.enabled=true"), true},
-	} {
-		objects := kinds(render(t, path(t), c.values...))
-		for _, object := range []string{"DaemonSet csi-ha-sidecar-node-monitor", "ClusterRole csi-example:csi-ha-sidecar-node-monitor"} {
-			if got := slices.Contains(objects, object); got != c.want {
-				t.Errorf("%s: there is a %s: %v", name, object, got)
-			}
-		}
-	}
-}
-
 func TestClusterNodeMonitorMayChangeOnlyItsReport(t *testing.T) {
 	t.Parallel()
 	out, err := template(t, path(t), cluster()...)
@@ -141,7 +121,7 @@ func TestProgramAcceptsTheFlagsOfTheCluster(t *testing.T) {
 	kubelet := strings.NewReplacer("/etc/ha-sidecar/power", dir, "$(POD_IP)", "127.0.0.1", ":8080", ":0", ":8081", ":0")
 	for _, values := range [][]string{
 		nil,
-		{"failover.mode=off", powerSecret},
+		{"failover.mode=off", "nodeMonitor.enabled=true", powerSecret},
 		{"failover.mode=enforce", powerSecret, "cluster.drivers={a.example.com, B.example.com}", "failover.scope=opt-in", "failover.trustShutdownTaint=never"},
 	} {
 		pod, monitor := clusterPods(t, append(values, "listenOnPodIP=true", "nodeMonitor.kubeletDir="+dir)...)

@@ -140,7 +140,7 @@ func TestMonitoringThatCannotWorkIsRefused(t *testing.T) {
 
 func TestMonitoringObjectsGetTheirLabels(t *testing.T) {
 	t.Parallel()
-	objects := render(t, path(t), with(monitoringPodsOn, alertsOn, dashboardOn,
+	objects := render(t, path(t), with(monitoringPodsOn, alertsOn, dashboardOn, "nodeMonitor.enabled=false",
 		"monitoring.podMonitor.labels.for=PodMonitor", "monitoring.prometheusRule.labels.for=PrometheusRule", "monitoring.dashboard.labels.for=ConfigMap")...)
 	for _, kind := range []string{"PodMonitor", "PrometheusRule", "ConfigMap"} {
 		var obj metav1.PartialObjectMetadata

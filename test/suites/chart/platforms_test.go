@@ -47,10 +47,10 @@ func TestOpenShiftGrantsEachPodItsConstraints(t *testing.T) {
 		"cluster":              {cluster(), []string{replicas, monitor}},
 		"the cleanup Job":      {cluster("cluster.cleanupJob=true"), []string{replicas, "csi-ha-sidecar-cleanup nonroot-v2", monitor}},
 		"the host's network":   {cluster("hostNetwork=true"), []string{"csi-ha-sidecar hostnetwork-v2", monitor}},
-		"sidecar":              {with(), []string{replicas}},
-		"a driver that mounts": {with("driver.securityContext.privileged=true"), []string{"csi-ha-sidecar privileged"}},
+		"sidecar":              {with(), []string{replicas, monitor}},
+		"a driver that mounts": {with("driver.securityContext.privileged=true"), []string{"csi-ha-sidecar privileged", monitor}},
 		"on each node":         {perNode(), []string{"csi-ha-sidecar privileged"}},
-		"another chart's pod":  {with("deployment.create=false"), nil},
+		"another chart's pod":  {with("deployment.create=false"), []string{monitor}},
 		"switched off":         {cluster("openshift=false"), nil},
 	} {
 		out, err := helm(t, "template", "csi", path(t), "--api-versions=security.openshift.io/v1", "--set", strings.Join(c.values, ","))
@@ -86,7 +86,7 @@ func TestANullSecurityContextLeavesTheUserOpen(t *testing.T) {
 	t.Parallel()
 	for _, values := range [][]string{
 		cluster("podSecurityContext=null", "cluster.cleanupJob=true", "nodeMonitor.enabled=false"),
-		with("podSecurityContext=null", "driver.securityContext=null"),
+		with("podSecurityContext=null", "driver.securityContext=null", "nodeMonitor.enabled=false"),
 		perNode("provisioner.nodeDeployment.podSecurityContext=null"),
 	} {
 		if out, err := template(t, path(t), values...); err != nil || strings.Contains(out, "runAsUser") {

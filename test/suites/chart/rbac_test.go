@@ -137,7 +137,7 @@ func TestObserveMayNotRemovePods(t *testing.T) {
 	}
 }
 
-// The policies limit only what the chart grants, and by default only an account of its own.
+// The policies limit only what the chart grants, and most of them by default only an account of its own.
 func TestWhichPoliciesAreCreated(t *testing.T) {
 	t.Parallel()
 	const vendors = "serviceAccount.create=false,serviceAccount.name=vendor"
@@ -145,17 +145,16 @@ func TestWhichPoliciesAreCreated(t *testing.T) {
 		values []string
 		want   string
 	}{
-		{with(), "attachments claims configmaps leases nodes snapshots volumes"},
+		{with(), "attachments claims configmaps leases node-monitor nodes snapshots tolerations volumes"},
 		{with("failover.mode=off"), "attachments claims configmaps leases snapshots volumes"},
-		{with("sidecar.controllers={*,-provisioner}"), "attachments claims leases nodes volumes"},
-		{with("sidecar.controllers={*,-provisioner}", "failover.fence=network"), "attachments claims configmaps leases nodes volumes"},
+		{with("sidecar.controllers={*,-provisioner}"), "attachments claims configmaps leases node-monitor nodes tolerations volumes"},
 		{with("sidecar.controllers={snapshotter}"), "contents leases"},
-		{with(vendors), ""},
-		{with(vendors, "rbac.admissionPolicy=true"), "attachments claims configmaps leases nodes snapshots volumes"},
+		{with(vendors), "node-monitor tolerations"},
+		{with(vendors, "rbac.admissionPolicy=true"), "attachments claims configmaps leases node-monitor nodes snapshots tolerations volumes"},
 		{with("rbac.create=false"), ""},
-		{cluster(), "configmaps events keep-off leases networkfences node-monitor nodes volumes"},
-		{cluster("failover.mode=off"), "events keep-off leases node-monitor volumes"},
-		{cluster("failover.mode=enforce"), "attachments configmaps events keep-off leases networkfences node-monitor nodes pods volumes"},
+		{cluster(), "configmaps events keep-off leases networkfences node-monitor nodes tolerations volumes"},
+		{cluster("failover.mode=off"), "events keep-off leases volumes"},
+		{cluster("failover.mode=enforce"), "attachments configmaps events keep-off leases networkfences node-monitor nodes pods tolerations volumes"},
 		{cluster(powerSecret, "rbac.admissionPolicy=false"), "keep-off node-monitor"},
 	} {
 		var got []string

@@ -153,10 +153,10 @@ func TestNotesWarnWithoutASourceOfHealth(t *testing.T) {
 	t.Parallel()
 	const warning, flag = "WARNING: no source of volume health is on", "- --legacy-abnormal=failover"
 	for value, want := range map[string][2]bool{
-		"replicas=2":                                     {true, false},
-		"nodeMonitor.enabled=true":                       {false, false},
-		"health.legacyAbnormal=failover":                 {false, true},
-		"sidecar.extraArgs={--legacy-abnormal=failover}": {false, true},
+		"replicas=2":                {false, false},
+		"nodeMonitor.enabled=false": {true, false},
+		"nodeMonitor.enabled=false,health.legacyAbnormal=failover":                 {false, true},
+		"nodeMonitor.enabled=false,sidecar.extraArgs={--legacy-abnormal=failover}": {false, true},
 	} {
 		out, err := helm(t, "install", "csi", path(t), "--dry-run=client", "--set", strings.Join(with("failover.mode=enforce", value), ","))
 		if got := [2]bool{strings.Contains(out, warning), strings.Contains(out, flag)}; err != nil || got != want {

@@ -268,7 +268,7 @@ func TestScreensAreWhatStatusPrints(t *testing.T) {
 const holdPrefix = "fenced.ha-sidecar.io/"
 
 // perDriver are the prefixes of keys that end with the driver's name.
-var perDriver = []string{holdPrefix, "networkfence.ha-sidecar.io/", "nodereport.ha-sidecar.io/"}
+var perDriver = []string{holdPrefix, "networkfence.ha-sidecar.io/", "nodereport.ha-sidecar.io/", "tolerations.ha-sidecar.io/"}
 
 func TestAnnotationsNamedExist(t *testing.T) {
 	root, s := load(t)

@@ -94,9 +94,9 @@ func TestRecipesGiveTheRolesToTheDriversAccount(t *testing.T) {
 				roles = append(roles, obj.RoleRef.Name[strings.LastIndex(obj.RoleRef.Name, "-")+1:])
 			}
 		}
-		want := []string{"attacher", "core", "failover", "hacontroller", "health", "heartbeats", "leases"}
+		want := []string{"attacher", "core", "failover", "hacontroller", "health", "heartbeats", "holds", "leases", "proofs", "tolerations"}
 		if r.ours.Failover.Fence == "network" {
-			want = append(want, "addresses", "fences", "proofs", "secrets")
+			want = append(want, "addresses", "fences", "secrets")
 		}
 		slices.Sort(want)
 		if slices.Sort(roles); !slices.Equal(roles, want) {

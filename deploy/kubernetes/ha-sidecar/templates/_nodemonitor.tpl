@@ -1,13 +1,17 @@
-{{/* "true" if the node monitor runs. Without a driver to ask, nothing else finds a failed volume. */}}
+{{/* "true" if the node monitor runs: by default wherever pods can move. It finds failed volumes, and reports the addresses
+that a network fence must block. A release that has only roles may name no image, and then cannot run it. */}}
 {{- define "ha-sidecar.nodeMonitorEnabled" -}}
 {{- if kindIs "invalid" (.Values.nodeMonitor).enabled -}}
-{{- if not (.Values.deployment).injected -}}
-{{- include "ha-sidecar.cluster" . -}}
-{{- else if include "ha-sidecar.runs" (dict "root" . "name" "failover") -}}
-{{- include "ha-sidecar.runs" (dict "root" . "name" "attacher") -}}
-{{- end -}}
+{{- if and .Values.sidecar.image.repository (include "ha-sidecar.movesPods" .) }}true{{ end -}}
 {{- else if .Values.nodeMonitor.enabled -}}
 true
+{{- end -}}
+{{- end -}}
+
+{{/* "true" if failover is on, and the controllers that it needs run. */}}
+{{- define "ha-sidecar.movesPods" -}}
+{{- if and (ne (include "ha-sidecar.mode" .) "off") (include "ha-sidecar.runs" (dict "root" . "name" "failover")) -}}
+{{- or (include "ha-sidecar.cluster" .) (include "ha-sidecar.runs" (dict "root" . "name" "attacher")) -}}
 {{- end -}}
 {{- end -}}
 

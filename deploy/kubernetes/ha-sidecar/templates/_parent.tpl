@@ -31,6 +31,7 @@ nothing at first. The parent passes its settings to ha-sidecar.sidecar, and ha-s
   securityContext  optional: that of the upstream sidecars
   kubeletDir       optional: the kubelet's directory, for the node monitor
   imagePullSecrets optional: those of the pod, for the node monitor
+  patchesPods      optional: true if the driver's roles allow patch of pods, but not update
 */}}
 {{- define "ha-sidecar.sidecar" -}}
 {{- include "ha-sidecar.validateParent" . -}}
@@ -46,6 +47,7 @@ nothing at first. The parent passes its settings to ha-sidecar.sidecar, and ha-s
 {{- $_ = set $values.deployment "injected" true -}}
 {{- $_ = set $values.serviceAccount "create" false -}}
 {{- $_ = set $values.serviceAccount "name" (trim .account) -}}
+{{- if .patchesPods }}{{ $_ = set $values.serviceAccount "driverPatchesPods" true }}{{ end -}}
 {{- $_ = set $values.driver "name" (trim .driver) -}}
 {{- $socket := splitn "/" 2 .socket -}}
 {{- $_ = set $values.driver "socketVolume" $socket._0 -}}
@@ -83,7 +85,7 @@ nothing at first. The parent passes its settings to ha-sidecar.sidecar, and ha-s
 {{- if not (hasKey . "root") -}}
 {{- fail `ha-sidecar.sidecar takes (dict "root" $ "driver" ... "account" ... "socket" ... "args" ...): kubectl ha-sidecar inject -o include prints it` -}}
 {{- end -}}
-{{- $known := list "root" "driver" "account" "socket" "args" "extraArgs" "securityContext" "kubeletDir" "imagePullSecrets" -}}
+{{- $known := list "root" "driver" "account" "socket" "args" "extraArgs" "securityContext" "kubeletDir" "imagePullSecrets" "patchesPods" -}}
 {{- range keys . | sortAlpha -}}
 {{- if not (has . $known) }}{{ fail (printf "ha-sidecar.sidecar has no argument %q: choose from %s" . (join ", " $known)) }}{{ end -}}
 {{- end -}}
@@ -185,9 +187,9 @@ documents. It takes the parent's $, and belongs at the end of the file that has 
 {{- end -}}
 
 {{- define "ha-sidecar.templatesForParent" -}}
-[csidriver, monitoring-dashboard, monitoring-podmonitor, monitoring-rules, nodemonitor,
+[cleanup, csidriver, monitoring-dashboard, monitoring-podmonitor, monitoring-rules, nodemonitor,
   policy-attachments, policy-capacity, policy-claims, policy-configmaps, policy-leases, policy-nodes, policy-pods,
-  policy-snapshots, policy-volumes,
-  rbac-attacher, rbac-core, rbac-failover, rbac-health, rbac-networkfence, rbac-nodemonitor, rbac-openshift, rbac-proofs,
-  rbac-provisioner, rbac-resizer, rbac-secrets, rbac-snapshotter, rbac-status]
+  policy-snapshots, policy-tolerations, policy-volumes,
+  rbac-attacher, rbac-core, rbac-failover, rbac-health, rbac-holds, rbac-networkfence, rbac-nodemonitor, rbac-openshift,
+  rbac-proofs, rbac-provisioner, rbac-resizer, rbac-secrets, rbac-snapshotter, rbac-status, rbac-tolerations]
 {{- end -}}

@@ -58,14 +58,19 @@ users whose writes the chart does not know, unless inject has found that the dri
 {{- if and .Values.rbac.create $wanted }}true{{ end -}}
 {{- end -}}
 
-{{/* The binding of the policy .part, and the policy up to its matchConditions. */}}
+{{- define "ha-sidecar.policyName" -}}
+{{- printf "%s-%s-%s" .root.Release.Namespace (include "ha-sidecar.fullname" .root) .part -}}
+{{- end -}}
+
+{{/* The binding of the policy .part, and the policy up to its matchConditions. .hook has the annotations of a Helm hook. */}}
 {{- define "ha-sidecar.policyHead" -}}
-{{- $name := printf "%s-%s-%s" .root.Release.Namespace (include "ha-sidecar.fullname" .root) .part -}}
+{{- $name := include "ha-sidecar.policyName" . -}}
+{{- $metadata := include (ternary "ha-sidecar.hookMetadata" "ha-sidecar.metadata" (hasKey . "hook")) (dict "root" .root "annotations" .hook) -}}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: {{ $name }}
-  {{- include "ha-sidecar.metadata" (dict "root" .root) | nindent 2 }}
+  {{- nindent 2 $metadata }}
 spec:
   policyName: {{ $name }}
   validationActions: [Deny]
@@ -74,7 +79,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: {{ $name }}
-  {{- include "ha-sidecar.metadata" (dict "root" .root) | nindent 2 }}
+  {{- nindent 2 $metadata }}
 spec:
   failurePolicy: Fail
   matchConditions:
@@ -87,7 +92,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ include "ha-sidecar.sharedName" .root }}-{{ .part }}
-  {{- include "ha-sidecar.metadata" (dict "root" .root) | nindent 2 }}
+  {{- include "ha-sidecar.metadata" (dict "root" .root "annotations" .annotations) | nindent 2 }}
 {{- end -}}
 
 {{/* Binds the ClusterRole .part to the ServiceAccount. */}}

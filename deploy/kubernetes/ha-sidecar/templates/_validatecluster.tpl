@@ -10,6 +10,7 @@ read values.yaml, so only these defaults show which of them the user has set. */
     deployment.imageTest.timeoutSeconds: 180
     deployment.imageTest.args: []
     serviceAccount.driverWrites: true
+    serviceAccount.driverPatchesPods: false
     driver.name: ""
     driver.image.repository: ""
     driver.image.tag: ""

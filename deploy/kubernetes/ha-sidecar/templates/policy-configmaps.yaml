@@ -1,10 +1,9 @@
 {{- $mover := include "ha-sidecar.runsMover" . }}
 {{- $provisioner := include "ha-sidecar.mayRun" (dict "root" . "name" "provisioner") }}
-{{- $fence := or (include "ha-sidecar.cluster" .) (eq .Values.failover.fence "network") }}
-{{- if and (include "ha-sidecar.admissionPolicy" .) (or $provisioner (and $mover $fence)) }}
+{{- if and (include "ha-sidecar.admissionPolicy" .) (or $provisioner $mover) }}
 {{- $driver := include "ha-sidecar.driverName" . | lower }}
-{{- $names := printf `ha-sidecar-journal-%s[-.].+|ha-sidecar-fences-%s` (include "ha-sidecar.leaseName" $driver) (regexQuoteMeta $driver) }}
-{{- if include "ha-sidecar.cluster" . }}{{ $names = "ha-sidecar-fences-cluster|ha-sidecar-keep-off|ha-sidecar-power-(stopped|proofs|offs)" }}{{ end }}
+{{- $names := printf `ha-sidecar-journal-%s[-.].+|ha-sidecar-(fences|holds)-%s` (include "ha-sidecar.leaseName" $driver) (regexQuoteMeta $driver) }}
+{{- if include "ha-sidecar.cluster" . }}{{ $names = "ha-sidecar-(fences|holds)-cluster|ha-sidecar-keep-off|ha-sidecar-power-(stopped|proofs|offs)" }}{{ end }}
 # RBAC can limit neither create to a name nor update to a prefix. This policy does.
 {{ include "ha-sidecar.policyHead" (dict "root" . "part" "configmaps" "account" (include "ha-sidecar.serviceAccountName" .)) }}
   matchConstraints:

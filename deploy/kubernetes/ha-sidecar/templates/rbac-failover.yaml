@@ -26,7 +26,7 @@ rules:
 {{ include "ha-sidecar.clusterRoleBinding" (dict "root" . "part" "failover") }}
 {{- if include "ha-sidecar.runsMover" . }}
 ---
-# Holding nodes and moving pods: all dangerous verbs are in this role. Observe mode only releases holds,
+# Holding nodes and moving pods: all dangerous verbs are in this role and in tolerations. Observe mode only releases holds,
 # unless it has to finish a move that enforce has begun.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "hacontroller") }}
 rules:

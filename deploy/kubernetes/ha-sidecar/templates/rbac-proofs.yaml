@@ -1,5 +1,5 @@
-{{- $fence := or (include "ha-sidecar.cluster" .) (ne .Values.failover.fence "none") }}
-{{- if and .Values.rbac.create $fence (include "ha-sidecar.runsMover" .) }}
+{{- /* Whatever failover.fence says: inject or another chart may give the container a fence that this release does not know. */}}
+{{- if and .Values.rbac.create (include "ha-sidecar.runsMover" .) }}
 # The results of fence test, which only its user writes.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

@@ -1,0 +1,22 @@
+{{- if and .Values.rbac.create (include "ha-sidecar.runsMover" .) }}
+# The ConfigMap in which holds outlive their Nodes. Observe mode only removes those that have ended.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ include "ha-sidecar.fullname" . }}-holds
+  namespace: {{ .Release.Namespace }}
+  {{- include "ha-sidecar.metadata" (dict "root" .) | nindent 2 }}
+rules:
+  {{- if include "ha-sidecar.mayRemovePods" . }}
+  # resourceNames cannot restrict create.
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [create]
+  {{- end }}
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [ha-sidecar-holds-{{ include "ha-sidecar.driverName" . | lower }}]
+    verbs: [get, update]
+---
+{{ include "ha-sidecar.roleBinding" (dict "root" . "part" "holds" "namespace" .Release.Namespace) }}
+{{- end }}

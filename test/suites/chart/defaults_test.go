@@ -1,0 +1,120 @@
+//go:build integration
+
+package chart
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+)
+
+// forEachWayIn runs test with the objects that each way of installing ha-sidecar renders for these values.
+func forEachWayIn(t *testing.T, values []string, test func(t *testing.T, objects []*unstructured.Unstructured)) {
+	t.Helper()
+	below := func(key string) (prefixed []string) {
+		for _, value := range values {
+			prefixed = append(prefixed, key+"."+value)
+		}
+		return prefixed
+	}
+
+	for name, way := range map[string]struct {
+		chart  string
+		values []string
+	}{
+		"cluster":              {path(t), cluster(values...)},
+		"our pod":              {path(t), with(values...)},
+		"inject":               {path(t), injectedValues(values...)},
+		"ha-sidecar.container": {parentChart(t, ""), below("ha-sidecar")},
+		"haSidecar.enabled":    {chartWithSwitch(t, includeWith(parentSettings+parentArgs)), slices.Concat(switchedOn, below("haSidecar"))},
+	} {
+		t.Run(strings.Join(append([]string{name}, values...), ","), func(t *testing.T) { test(t, render(t, way.chart, way.values...)) })
+	}
+}
+
+func hasObject(objects []*unstructured.Unstructured, kind, suffix string) bool {
+	return slices.ContainsFunc(objects, func(o *unstructured.Unstructured) bool {
+		return o.GetKind() == kind && strings.HasSuffix(o.GetName(), suffix)
+	})
+}
+
+// wantPodPatches checks that the right to patch pods, its policy and the policy's binding are all there, or none of them.
+func wantPodPatches(t *testing.T, objects []*unstructured.Unstructured, want bool) {
+	t.Helper()
+	got := []bool{
+		slices.Contains(granted(t, objects), "pods: patch"),
+		hasObject(objects, "ValidatingAdmissionPolicy", "-tolerations"),
+		hasObject(objects, "ValidatingAdmissionPolicyBinding", "-tolerations"),
+	}
+	if slices.Contains(got, !want) {
+		t.Errorf("the right, the policy and its binding exist: %v, want all %v", got, want)
+	}
+}
+
+func TestRightToPatchPodsComesOnlyWithItsPolicy(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]bool{
+		"failover.mode=enforce": true, "failover.mode=observe": true, "failover.mode=off": false, "rbac.admissionPolicy=false": false,
+	} {
+		forEachWayIn(t, []string{value}, func(t *testing.T, objects []*unstructured.Unstructured) { wantPodPatches(t, objects, want) })
+	}
+}
+
+func TestDriverThatPatchesPodsGetsNoPolicyForThem(t *testing.T) {
+	t.Parallel()
+	patching := diskDriver(t) + `---
+{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: labeler}, rules: [{apiGroups: [""], resources: [pods], verbs: [patch]}]}
+---
+{apiVersion: rbac.authorization.k8s.io/v1, kind: RoleBinding, metadata: {name: labeler}, roleRef: {kind: Role, name: labeler},
+ subjects: [{kind: ServiceAccount, name: disk-controller}]}
+`
+	for manifests, want := range map[string]bool{
+		diskDriver(t): true,
+		patching:      false,
+		strings.Replace(patching, "[pods], verbs: [patch]", `["*"], verbs: [patch]`, 1):          false,
+		strings.Replace(patching, "[pods], verbs: [patch]", "[pods], verbs: [patch, update]", 1): true,
+		strings.Replace(patching, "[pods], verbs: [patch]", "[pods/status], verbs: [patch]", 1):  true,
+	} {
+		wantPodPatches(t, parse(t, renderWithValues(t, injected(t, manifests, "-o=values"))), want)
+		wantPodPatches(t, render(t, chartWithSwitch(t, injected(t, manifests, "-o=include")), switchedOn...), want)
+	}
+}
+
+func TestMoverReadsTestResultsAndKeepsHoldsWithoutAFenceInTheValues(t *testing.T) {
+	t.Parallel()
+	forEachWayIn(t, nil, func(t *testing.T, objects []*unstructured.Unstructured) {
+		verbs := map[string]string{}
+		for _, obj := range objects {
+			for _, rule := range rulesOf(t, obj) {
+				verbs[strings.Join(rule.ResourceNames, " ")] = strings.Join(rule.Verbs, " ")
+			}
+		}
+
+		holds := verbs["ha-sidecar-holds-cluster"] + verbs["ha-sidecar-holds-csi.example.com"]
+		if proofs := verbs["ha-sidecar-fence-proofs"]; proofs != "get" || holds != "get update" {
+			t.Errorf("the verbs are %q for the results, and %q for the holds", proofs, holds)
+		}
+	})
+}
+
+func TestNodeMonitorRunsWhereverPodsCanMove(t *testing.T) {
+	t.Parallel()
+	wantMonitor := func(t *testing.T, objects []*unstructured.Unstructured, want bool) {
+		t.Helper()
+		if hasObject(objects, "DaemonSet", "-node-monitor") != want || hasObject(objects, "ClusterRole", "-node-monitor") != want {
+			t.Errorf("want the node monitor: %v, got %q", want, kinds(objects))
+		}
+	}
+
+	for value, want := range map[string]bool{"failover.mode=observe": true, "failover.mode=off": false, "nodeMonitor.enabled=false": false} {
+		forEachWayIn(t, []string{value}, func(t *testing.T, objects []*unstructured.Unstructured) { wantMonitor(t, objects, want) })
+	}
+
+	onlyRoles := []string{"deployment.create=false", "driver.name=csi.example.com"}
+	for _, values := range [][]string{perNode(), with("sidecar.controllers={*,-attacher}"), with("sidecar.controllers={*,-failover}"), onlyRoles} {
+		wantMonitor(t, render(t, path(t), values...), false)
+	}
+	wantMonitor(t, render(t, path(t), with("failover.mode=off", "nodeMonitor.enabled=true")...), true)
+}
