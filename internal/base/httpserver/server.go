@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -57,17 +59,36 @@ func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 // Handle serves pattern to everyone.
 func (s *Server) Handle(pattern string, h http.Handler) { s.mux.Handle(pattern, h) }
 
-// HandleLocal serves pattern to clients on this host only: debug pages name
-// volumes and pods.
+// HandleLocal serves pattern only to a port-forward and to clients in this pod, because the debug pages name the
+// volumes and pods of all namespaces.
 func (s *Server) HandleLocal(pattern string, h http.Handler) {
 	s.mux.Handle(pattern, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		host, _, err := net.SplitHostPort(r.RemoteAddr)
-		if ip := net.ParseIP(host); err != nil || ip == nil || !ip.IsLoopback() {
-			http.Error(w, "debug pages are served on the loopback interface only", http.StatusForbidden)
+		if !isFromLocalhost(r) || isProxied(r) {
+			http.Error(w, "debug pages are served on the loopback interface only, and not through a proxy: use kubectl port-forward", http.StatusForbidden)
 			return
 		}
 		h.ServeHTTP(w, r)
 	}))
+}
+
+// isFromLocalhost reports whether a request comes from 127.0.0.1 or ::1, as those of a port-forward do. Other
+// loopback addresses do not count: Istio and Kuma pass on the request of any pod from 127.0.0.6.
+func isFromLocalhost(r *http.Request) bool {
+	remote, err := netip.ParseAddrPort(r.RemoteAddr)
+	if err != nil {
+		return false
+	}
+
+	addr := remote.Addr().Unmap()
+	return addr == netip.AddrFrom4([4]byte{127, 0, 0, 1}) || addr == netip.IPv6Loopback()
+}
+
+// proxyHeaders are added by HTTP proxies, such as Envoy and Linkerd's. A port-forward adds none.
+var proxyHeaders = []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Proto", "X-Forwarded-Client-Cert", "L5d-Client-Id"}
+
+// isProxied reports whether a proxy has passed the request on. Some connect from 127.0.0.1, as Consul's does.
+func isProxied(r *http.Request) bool {
+	return slices.ContainsFunc(proxyHeaders, func(name string) bool { return len(r.Header.Values(name)) > 0 })
 }
 
 // Run serves until ctx ends.

@@ -73,13 +73,14 @@ func TestDebugPagesAreForThisHost(t *testing.T) {
 	defer func() { _ = s.listener.Close() }()
 	s.HandleLocal("/debug/x", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("pods")) }))
 	for remote, want := range map[string]int{
-		"127.0.0.1:1": 200, "127.8.8.8:1": 200, "[::1]:1": 200, "[::ffff:127.0.0.1]:1": 200,
+		"127.0.0.1:1": 200, "[::1]:1": 200, "[::ffff:127.0.0.1]:1": 200,
+		"127.0.0.6:1": 403, "[::ffff:127.0.0.6]:1": 403, "[::6]:1": 403, "127.8.8.8:1": 403, // a mesh's proxy
 		"10.0.0.1:1": 403, "[fd00::1]:1": 403, "[fe80::1%eth0]:1": 403, "0.0.0.0:1": 403, "localhost:1": 403, "": 403, "@": 403,
 	} {
 		r := httptest.NewRequest(http.MethodGet, "/debug/x", http.NoBody)
 		r.RemoteAddr = remote
-		// A client can forge this header.
-		r.Header.Set("X-Forwarded-For", "127.0.0.1")
+		// A client can forge the host.
+		r.Host = "localhost"
 		w := httptest.NewRecorder()
 		s.mux.ServeHTTP(w, r)
 		if w.Code != want {
@@ -87,6 +88,31 @@ func TestDebugPagesAreForThisHost(t *testing.T) {
 		}
 		if want != 200 && strings.Contains(w.Body.String(), "pods") {
 			t.Errorf("from %q: the page was shown", remote)
+		}
+	}
+}
+
+func TestDebugPagesAreNotServedThroughAProxy(t *testing.T) {
+	s := listen(t)
+	defer func() { _ = s.listener.Close() }()
+	s.HandleLocal("/debug/x", Checks())
+	s.Handle("/readyz", Checks())
+
+	for header, value := range map[string]string{
+		"x-forwarded-proto": "http", "x-forwarded-for": "127.0.0.1", "x-forwarded-client-cert": "By=spiffe://a",
+		"l5d-client-id": "web.shop", "forwarded": "for=10.0.0.1", "via": "",
+	} {
+		for _, remote := range []string{"127.0.0.1:1", "10.0.0.1:1"} {
+			for path, want := range map[string]int{"/debug/x": 403, "/readyz": 200} {
+				r := httptest.NewRequest(http.MethodGet, path, http.NoBody)
+				r.RemoteAddr = remote
+				r.Header.Set(header, value)
+				w := httptest.NewRecorder()
+				s.mux.ServeHTTP(w, r)
+				if w.Code != want {
+					t.Errorf("%s from %s with %s: %d, want %d", path, remote, header, w.Code, want)
+				}
+			}
 		}
 	}
 }
