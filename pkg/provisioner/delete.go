@@ -113,6 +113,9 @@ func (ctrl *ProvisionController) reclaim(ctx context.Context, pv *v1.PersistentV
 	if err := ctrl.checkNotReused(ctx, pv); err != nil {
 		return err
 	}
+	if err := ctrl.checkNamesFilledIn(pv); err != nil {
+		return err
+	}
 
 	done, err := ctrl.deleteOnce(ctx, pv)
 	if !done || err != nil {

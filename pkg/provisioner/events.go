@@ -158,7 +158,8 @@ func (ctrl *ProvisionController) reportMissingPV(ctx context.Context, claim *v1.
 	return &requeueError{reason: message, after: events.RepeatAfter}
 }
 
-// refuseDeletion reports why a volume is not deleted, and requeues its PersistentVolume.
+// refuseDeletion reports why a volume is not deleted, and requeues its PersistentVolume. message must name no claim,
+// because Kubernetes stores the events of a PersistentVolume in the namespace default.
 func (ctrl *ProvisionController) refuseDeletion(pv *v1.PersistentVolume, message string) error {
 	ctrl.reportOnce(pv, v1.EventTypeWarning, ReasonVolumeDeleteRefused, message)
 	return &requeueError{reason: message, after: pollInterval}
@@ -174,19 +175,18 @@ func (ctrl *ProvisionController) waitForDetach(pv *v1.PersistentVolume, by strin
 // to do. toDelete is the advice for a user who wants the volume deleted.
 func claimedMessage(pv *v1.PersistentVolume, claim *v1.PersistentVolumeClaim, toDelete string) string {
 	ref := pv.Spec.ClaimRef
-	name := claim.Namespace + "/" + claim.Name
-	const asks = "The volume is not deleted: claim %s asks for PersistentVolume %s by spec.volumeName, but %s. To give the volume to the claim, %s; to have the volume deleted, %s"
+	const asks = "The volume is not deleted: the claim with the UID %s asks for PersistentVolume %s by spec.volumeName, but %s. To give the volume to the claim, %s; to have the volume deleted, %s"
 
 	switch {
 	case ref == nil, ref.UID == "", ref.UID == claim.UID:
 		// kube-controller-manager had not seen the claim yet, and is about to bind it.
-		return fmt.Sprintf("The volume is not deleted: PersistentVolume %s is Released, yet its claim %s exists", pv.Name, name)
+		return fmt.Sprintf("The volume is not deleted: PersistentVolume %s is Released, yet its claim exists", pv.Name)
 	case ref.Namespace == claim.Namespace && ref.Name == claim.Name:
-		return fmt.Sprintf(asks, name, pv.Name, "the uid in its spec.claimRef is that of an earlier claim",
+		return fmt.Sprintf(asks, claim.UID, pv.Name, "the uid in its spec.claimRef is that of an earlier claim",
 			// Removing the uid is not enough: a claim that was exported while bound would stay Lost.
 			fmt.Sprintf(`set that uid to the claim's (kubectl patch pv %s -p '{"spec":{"claimRef":{"uid":"%s"}}}')`, pv.Name, claim.UID), toDelete)
 	default:
-		return fmt.Sprintf(asks, name, pv.Name, fmt.Sprintf("its spec.claimRef names claim %s/%s, which is gone", ref.Namespace, ref.Name),
+		return fmt.Sprintf(asks, claim.UID, pv.Name, "its spec.claimRef names another claim, which is gone",
 			fmt.Sprintf(`remove claimRef (kubectl patch pv %s --type=json -p '[{"op":"remove","path":"/spec/claimRef"}]')`, pv.Name), toDelete)
 	}
 }

@@ -73,7 +73,7 @@ func TestDeletionFoundByRelistIsHandled(t *testing.T) {
 		made, removed int
 	}{
 		"claim of a Released volume": {
-			res: "persistentvolumeclaims", waits: "yet its claim default/claim-1 exists", removed: 1,
+			res: "persistentvolumeclaims", waits: "yet its claim exists", removed: 1,
 			objects: []runtime.Object{released(), claim("claim-1", "uid-1-1", "class-1", otherName, func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeName = "volume-1" })},
 			gone:    func(f *fixture) { f.deleteClaim("claim-1") },
 		},

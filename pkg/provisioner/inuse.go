@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
@@ -92,10 +93,26 @@ func (ctrl *ProvisionController) checkNotReused(ctx context.Context, pv *v1.Pers
 		why = fmt.Sprintf("whose PersistentVolume %s is %s and may refer to the same volume", other.Name, stateOf(other))
 	}
 
-	return ctrl.refuseDeletion(pv, fmt.Sprintf("The volume is not deleted: its ID contains the name of claim %s/%s, %s. "+
+	return ctrl.refuseDeletion(pv, fmt.Sprintf("The volume is not deleted: its ID contains the name of the claim in its spec.claimRef, %s. "+
 		"To keep the data, set persistentVolumeReclaimPolicy to Retain and delete PersistentVolume %s. "+
-		`To delete the data, run kubectl patch pv %[4]s -p '{"spec":{"claimRef":{"name":"deleted-claim"}}}'`, ref.Namespace, ref.Name, why, pv.Name))
+		`To delete the data, run kubectl patch pv %[2]s -p '{"spec":{"claimRef":{"name":"deleted-claim"}}}'`, why, pv.Name))
 }
+
+// checkNamesFilledIn refuses to delete a volume whose ID still has a placeholder for a name. The driver did not get the
+// names, and so gave all claims of the class one directory. Deleting one of them would delete the data of all.
+func (ctrl *ProvisionController) checkNamesFilledIn(pv *v1.PersistentVolume) error {
+	src := ctrl.csiVolume(pv)
+	if src == nil || !unfilledName.MatchString(src.VolumeHandle) {
+		return nil
+	}
+
+	return ctrl.refuseDeletion(pv, fmt.Sprintf("The volume is not deleted: its ID has the placeholder %s instead of a name, so other claims may share its directory. "+
+		"Set persistentVolumeReclaimPolicy to Retain and delete PersistentVolume %s. "+
+		"Remove the directory at the storage system once no PersistentVolume has that placeholder", unfilledName.FindString(src.VolumeHandle), pv.Name))
+}
+
+// unfilledName matches the placeholders that the NFS and SMB drivers leave in a volume's ID if they get no names.
+var unfilledName = regexp.MustCompile(`\$\{pvc?\.metadata\.name(space)?\}`)
 
 // namedAfterClaim reports whether the ID of a volume contains the name in its claimRef.
 func (ctrl *ProvisionController) namedAfterClaim(pv *v1.PersistentVolume) bool {
@@ -196,7 +213,7 @@ func (ctrl *ProvisionController) checkOtherPV(ctx context.Context, pv, other *v1
 		return err
 	}
 	if claim != nil {
-		return ctrl.keptBy(pv, live, fmt.Sprintf("has the claim %s/%s", claim.Namespace, claim.Name))
+		return ctrl.keptBy(pv, live, "has a claim")
 	}
 	return nil
 }

@@ -169,7 +169,7 @@ func TestClaimKeepsTheVolumeThatItNames(t *testing.T) {
 				}
 				return
 			}
-			if removed != 0 || len(events) != 1 || !strings.Contains(events[0], "claim "+c.claim.Namespace+"/"+c.claim.Name+" asks for") || !strings.Contains(events[0], c.wants) {
+			if removed != 0 || len(events) != 1 || strings.Contains(events[0], c.claim.Name) || !strings.Contains(events[0], string(c.claim.UID)+" asks for") || !strings.Contains(events[0], c.wants) {
 				t.Errorf("deleted %d times, events %q", removed, events)
 			}
 			if c.unseen || c.claim.Namespace != "default" {
@@ -220,7 +220,7 @@ func TestVolumeOfAnotherPersistentVolumeIsNotDeleted(t *testing.T) {
 		"pending":            {otherPV: otherPV(v1.VolumePending, del), wants: "is Pending"},
 		"failed":             {otherPV: otherPV(v1.VolumeFailed, del), wants: "is Failed"},
 		"retained":           {otherPV: otherPV(v1.VolumeReleased, retain), wants: "is Released with the policy Retain"},
-		"its claim is there": {otherPV: otherPV(v1.VolumeReleased, del), also: []runtime.Object{claim2}, wants: "has the claim default/claim-1"},
+		"its claim is there": {otherPV: otherPV(v1.VolumeReleased, del), also: []runtime.Object{claim2}, wants: "has a claim. "},
 		"of another provisioner": {otherPV: otherPV(v1.VolumeReleased, del, func(v *v1.PersistentVolume) {
 			v.Annotations[AnnotationProvisionedBy] = otherName
 		}), wants: "is Released"},
@@ -230,7 +230,7 @@ func TestVolumeOfAnotherPersistentVolumeIsNotDeleted(t *testing.T) {
 		"of another driver":            {otherPV: otherPV(v1.VolumeBound, del, csiVolume(otherName, "h"))},
 		"of another volume":            {otherPV: otherPV(v1.VolumeBound, del, csiVolume(ourName, "other"))},
 		"gone, stale cache":            {otherPV: otherPV(v1.VolumeReleased, del), live: func(v *v1.PersistentVolume) { v.UID = "another" }},
-		"a claim with another UID":     {otherPV: otherPV(v1.VolumeReleased, del, claimed("uid-3")), also: []runtime.Object{claim2}, wants: "has the claim default/claim-1"},
+		"a claim with another UID":     {otherPV: otherPV(v1.VolumeReleased, del, claimed("uid-3")), also: []runtime.Object{claim2}, wants: "has a claim. "},
 		"another claim of its name": {otherPV: otherPV(v1.VolumeReleased, del, claimed("uid-3")), also: []runtime.Object{
 			claim("claim-1", "uid-2", "class-1", otherName),
 		}},
@@ -273,7 +273,7 @@ func TestVolumeOfAnotherPersistentVolumeIsNotDeleted(t *testing.T) {
 				!strings.Contains(reported[0], c.wants) || !strings.Contains(reported[0], "PersistentVolume volume-1 alone, set its persistentVolumeReclaimPolicy to Retain and delete it") {
 				t.Fatalf("deleted %d times, events %q", removed, reported)
 			}
-			if strings.Contains(c.wants, "has the claim") {
+			if strings.Contains(c.wants, "has a claim") {
 				f.deleteClaim("claim-1")
 			} else {
 				f.editPV("volume-2", func(v *v1.PersistentVolume) { terminating(v); v.Finalizers = nil })

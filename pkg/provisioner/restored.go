@@ -97,10 +97,9 @@ func (ctrl *ProvisionController) keepRestored(pv *v1.PersistentVolume) error {
 		return ctrl.refuseDeletion(pv, claimedMessage(pv, claims[0], "delete the claim, and an event then says how"))
 	}
 
-	ref := pv.Spec.ClaimRef
 	return ctrl.refuseDeletion(pv, fmt.Sprintf("The volume is not deleted: PersistentVolume %s is Released, but no claim of this cluster is known to have had it, so it may come from a backup. "+
-		"To use the volume, create claim %s/%s with spec.volumeName %[1]s; an event then says how to bind the two. "+
+		"To use the volume, create the claim in its spec.claimRef with spec.volumeName %[1]s; an event then says how to bind the two. "+
 		"To remove only the PersistentVolume, set its persistentVolumeReclaimPolicy to Retain and delete it. "+
-		"To have the volume deleted with its data, run kubectl annotate --overwrite pv %[1]s %[4]s=%[5]s",
-		pv.Name, ref.Namespace, ref.Name, AnnotationClaimed, claimedValue(pv.CreationTimestamp.Time)))
+		"To have the volume deleted with its data, run kubectl annotate --overwrite pv %[1]s %[2]s=%[3]s",
+		pv.Name, AnnotationClaimed, claimedValue(pv.CreationTimestamp.Time)))
 }

@@ -59,7 +59,7 @@ func (ctrl *ProvisionController) save(ctx context.Context, claim *v1.PersistentV
 	case err == nil:
 		ctrl.correctClaimed(ctx, created)
 		if keep != "" {
-			ctrl.reportKept(claim, created, keep)
+			ctrl.reportKept(created, keep)
 		}
 		return ctrl.handleSaved(ctx, claim, pv)
 	case apierrors.IsAlreadyExists(err):

@@ -49,14 +49,14 @@ func (ctrl *ProvisionController) keepReason(ctx context.Context, claim *v1.Persi
 	if successor == nil || successor.UID == claim.UID {
 		return "", err
 	}
-	return fmt.Sprintf("a new claim %s/%s may get the same volume", claim.Namespace, claim.Name), nil
+	return "a new claim of the same name may get the same volume", nil
 }
 
 // reportKept explains a PersistentVolume that only serves to name the volume of an abandoned claim.
-func (ctrl *ProvisionController) reportKept(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, reason string) {
+func (ctrl *ProvisionController) reportKept(pv *v1.PersistentVolume, reason string) {
 	ctrl.recorder.Eventf(pv, v1.EventTypeWarning, ReasonVolumeDeleteRefused,
-		"The volume is not deleted, although claim %s/%s no longer needs it: %s. To keep the data, delete only PersistentVolume %s. "+
-			"To delete the data, check that no other claim uses it, and set persistentVolumeReclaimPolicy to Delete", claim.Namespace, claim.Name, reason, pv.Name)
+		"The volume is not deleted, although its claim no longer needs it: %s. To keep the data, delete only PersistentVolume %s. "+
+			"To delete the data, check that no other claim uses it, and set persistentVolumeReclaimPolicy to Delete", reason, pv.Name)
 }
 
 // leave gives up on a volume that cannot get a PersistentVolume, and names it in an event. The volume

@@ -33,11 +33,11 @@ func (r *reconciler) reconcileDeleted(ctx context.Context, c *content) error {
 		if owner == nil {
 			return r.finalize(ctx, c)
 		}
-		r.warnOnce(c, r.deleteError, fmt.Sprintf("The content stays while %s %s/%s exists.", r.owner, c.owner.Namespace, c.owner.Name))
+		r.warnOnce(c, r.deleteError, fmt.Sprintf("The content stays while its %s exists.", r.owner))
 	default:
-		r.warnOnce(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted: %s %s/%s has not released it. To keep the snapshot, set deletionPolicy to Retain. "+
-			"To delete it, delete the %[2]s; if that has gone, and no other cluster uses the snapshot, set the annotation %[5]s=yes.",
-			cmp.Or(c.id, "of the content"), r.owner, c.owner.Namespace, c.owner.Name, r.beingDeleted()))
+		r.warnOnce(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted: its %s has not released it. To keep the snapshot, set deletionPolicy to Retain. "+
+			"To delete it, delete the %[2]s; if that has gone, and no other cluster uses the snapshot, set the annotation %[3]s=yes.",
+			cmp.Or(c.id, "of the content"), r.owner, r.beingDeleted()))
 	}
 	if err := r.makeReady(ctx, c); err != nil {
 		return err
@@ -51,7 +51,7 @@ func (r *reconciler) readOwner(ctx context.Context, n names, c *content) (*unstr
 	defer cancel()
 	owner, err := r.cfg.Dynamic.Resource(n.resource("s")).Namespace(c.owner.Namespace).Get(ctx, c.owner.Name, metav1.GetOptions{})
 	if err != nil && !apierrors.IsNotFound(err) {
-		return nil, fmt.Errorf("reading %s %s/%s: %w", n.owner, c.owner.Namespace, c.owner.Name, err)
+		return nil, fmt.Errorf("reading the content's %s: %w", n.owner, err)
 	}
 	return owner, nil
 }

@@ -151,7 +151,7 @@ func TestSnapshotStaysWhileItsOwnerExists(t *testing.T) {
 		f.wait(time.Hour)
 		f.wantKept()
 		f.wantReady()
-		f.wantEvent("SnapshotDeleteError", f.owner+" ns/owner-c")
+		f.wantEvent("SnapshotDeleteError", "its "+f.owner+" has not released it")
 		f.patch("c", annotation(f.beingDeleted, "yes"))
 		f.wait(moment)
 		f.wantGone()
@@ -199,7 +199,7 @@ func TestRetainedContentStaysWhileItsOwnerMayExist(t *testing.T) {
 		f.start()
 		f.wait(time.Hour)
 		f.wantKept()
-		f.wantEvent("SnapshotDeleteError", f.owner+" ns/owner-c")
+		f.wantEvent("SnapshotDeleteError", "s "+f.owner)
 	})
 }
 

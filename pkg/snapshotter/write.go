@@ -103,6 +103,8 @@ func (r *reconciler) warnOnce(c *content, reason, message string) {
 	}
 }
 
+// warn records an event on a content. message must not name its owner, because Kubernetes stores the event in the
+// namespace default.
 func (r *reconciler) warn(c *content, reason, message string) {
 	ref := &v1.ObjectReference{APIVersion: r.api.String(), Kind: r.owner + "Content", Name: c.Name, UID: c.UID}
 	r.cfg.Recorder.Event(ref, v1.EventTypeWarning, reason, text.Truncate(message, maxMessage))

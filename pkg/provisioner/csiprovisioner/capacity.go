@@ -33,8 +33,8 @@ func (p *Provisioner) HasCapacity(ctx context.Context, driver Capacity, claim *v
 	if err != nil {
 		return false, err
 	}
-	if p.cfg.ExtraCreateMetadata {
-		addMetadata(parameters, claim, p.cfg.VolumeName(claim))
+	if p.sendsNames(parameters) {
+		addNames(parameters, claim, p.cfg.VolumeName(claim))
 	}
 
 	fs, err := fsType(class.Name, class.Parameters, p.cfg.DefaultFSType)

@@ -115,10 +115,11 @@ type Config struct {
 	// DefaultFSType applies if the class names no filesystem. It may be empty.
 	DefaultFSType string
 	// ExtraCreateMetadata adds the names of claim and PersistentVolume to the
-	// parameters.
+	// parameters of every class. Without it, a class gets them only if one of
+	// its parameters asks for them, as subDir: ${pvc.metadata.name} does.
 	ExtraCreateMetadata bool
-	// VolumeName is the controller's name for the volume of a claim, which HasCapacity needs for
-	// ExtraCreateMetadata. If nil, the name is "pvc-" and the claim's UID.
+	// VolumeName is the controller's name for the volume of a claim, which HasCapacity adds to the
+	// parameters. If nil, the name is "pvc-" and the claim's UID.
 	VolumeName func(*v1.PersistentVolumeClaim) string
 	// PublishReadOnly marks a volume read-only if its only access mode is ReadOnlyMany.
 	PublishReadOnly bool

@@ -65,7 +65,7 @@ func (p *Provisioner) buildIntent(ctx context.Context, previous *intent, options
 		Migrated: migrated, Topology: caps.Topology, SelectedNode: options.SelectedNode,
 		Request: &csi.CreateVolumeRequest{Name: options.PVName, CapacityRange: &csi.CapacityRange{RequiredBytes: size}},
 	}
-	if err := p.applyClass(in, class, options, caps); err != nil {
+	if err := p.applyClass(in, previous, class, options, caps); err != nil {
 		return nil, err
 	}
 
@@ -105,7 +105,7 @@ func (p *Provisioner) buildIntent(ctx context.Context, previous *intent, options
 
 // applyClass fills in the parameters, the PersistentVolume, the secrets and the volume
 // capabilities. class is the CSI form of options.StorageClass.
-func (p *Provisioner) applyClass(in *intent, class *storagev1.StorageClass, options provisioner.VolumeOptions, caps Capabilities) error {
+func (p *Provisioner) applyClass(in, previous *intent, class *storagev1.StorageClass, options provisioner.VolumeOptions, caps Capabilities) error {
 	claim := options.PVC
 	parameters, err := driverParameters(class.Name, class.Parameters)
 	if err != nil {
@@ -115,8 +115,11 @@ func (p *Provisioner) applyClass(in *intent, class *storagev1.StorageClass, opti
 	if err != nil {
 		return err
 	}
-	if p.cfg.ExtraCreateMetadata {
-		addMetadata(parameters, claim, options.PVName)
+
+	// A call that lacked the names is repeated as it was until the driver answers, or its volume would not be found.
+	repeats := !p.cfg.ExtraCreateMetadata && previous.isUnansweredWith(parameters)
+	if p.sendsNames(parameters) && !repeats {
+		addNames(parameters, claim, options.PVName)
 	}
 	in.Request.Parameters = parameters
 
@@ -146,12 +149,6 @@ func (p *Provisioner) applyClass(in *intent, class *storagev1.StorageClass, opti
 
 	in.Request.VolumeCapabilities, err = volumeCapabilities(claim, fs, class.MountOptions, caps.SingleNodeMultiWriter)
 	return err
-}
-
-func addMetadata(parameters map[string]string, claim *v1.PersistentVolumeClaim, pvName string) {
-	parameters[csirequest.ParameterClaimName] = claim.Name
-	parameters[csirequest.ParameterClaimNamespace] = claim.Namespace
-	parameters[csirequest.ParameterVolumeName] = pvName
 }
 
 // requestedBytes returns the size that a claim requests.

@@ -72,9 +72,9 @@ func TestOlderDataOutlivesAPendingClaim(t *testing.T) {
 	}{
 		"Retain":                 {policy: policyRetain, why: "the reclaim policy is Retain"},
 		"Retain, applied again":  {policy: policyRetain, again: true, why: "the reclaim policy is Retain"},
-		"Delete, a template":     {policy: policyDelete, parameters: map[string]string{"subDir": "${pvc.metadata.name}"}, why: "the parameter subDir is a template"},
+		"Delete, a template":     {policy: policyDelete, parameters: map[string]string{"subDir": "${pvc.labels.app}"}, why: "the parameter subDir is a template"},
 		"Delete, a fixed subDir": {policy: policyDelete, parameters: map[string]string{"subDir": "/ns/data/"}, why: "its ID contains the parameter subDir"},
-		"Delete, applied again":  {policy: policyDelete, again: true, why: "a new claim ns/data may get the same volume"},
+		"Delete, applied again":  {policy: policyDelete, again: true, why: "a new claim of the same name may get the same volume"},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(x.parameters, withPolicy(x.policy)), claim())
@@ -220,7 +220,7 @@ func TestDirectoryOfANewClaimIsNotDeletedForTheOldOne(t *testing.T) {
 			c.client.Add(claim(func(c *v1.PersistentVolumeClaim) { c.UID = "uid-2" }))
 			events := c.releaseAbandoned()
 			c.wantNoDeletion()
-			wantEvent(t, events, "its ID contains the name of claim ns/data, which exists")
+			wantEvent(t, events, "its ID contains the name of the claim in its spec.claimRef, which exists")
 			fakeapi.Edit(c.client, "", "pvc-uid-2", func(pv *v1.PersistentVolume) { pv.Spec.PersistentVolumeReclaimPolicy = policy })
 			c.deleteClaim()
 			c.setReleased(fakeapi.Get[v1.PersistentVolume](c.client, "", "pvc-uid-2"))
@@ -242,7 +242,7 @@ func (c *cluster) terminateClaim() {
 // A finalizer keeps the deleted claim until the server is back.
 func TestOlderDataOutlivesATerminatingPendingClaim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"subDir": "${pvc.metadata.name}"}), claim())
+		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"subDir": "${pvc.labels.app}"}), claim())
 		c.driver.failWith(answered(codes.DeadlineExceeded))
 		c.advance(5 * time.Second)
 		c.terminateClaim()

@@ -2,6 +2,7 @@ package source
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -16,9 +17,16 @@ const checksUntilEvent, checksPerEvent = 10, 30
 
 // reportPendingClone names the clone that blocks the deletion of a claim. claim is nil for a snapshot.
 func (p *Protection) reportPendingClone(claim *v1.PersistentVolumeClaim, clone string) {
-	if claim != nil && p.cfg.Recorder != nil {
-		p.cfg.Recorder.Eventf(claim, v1.EventTypeNormal, ReasonSourceKept, "Deletion is blocked until claim %s, a clone of this claim, has its volume. %s", clone, lossWarning(claim))
+	if claim == nil || p.cfg.Recorder == nil {
+		return
 	}
+
+	// A ReferenceGrant lets another namespace read this claim. It does not let this one see the other's claims.
+	subject := "a claim of another namespace"
+	if strings.HasPrefix(clone, claim.Namespace+"/") {
+		subject = "claim " + clone
+	}
+	p.cfg.Recorder.Eventf(claim, v1.EventTypeNormal, ReasonSourceKept, "Deletion is blocked until %s, a clone of this claim, has its volume. %s", subject, lossWarning(claim))
 }
 
 // lossWarning says how to keep the data of a claim whose deletion waits for its clones. It is empty for any other claim.
