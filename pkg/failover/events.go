@@ -2,7 +2,6 @@ package failover
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -210,23 +209,16 @@ func eventDelay(a Answer) time.Duration {
 const maxMessage = 700
 
 // formatReasons words reasons for the users of a namespace. A reason that names an object of another namespace is given
-// without its details. namespace is empty for a VolumeAttachment, whose events are for administrators.
+// without its details. namespace is empty for a VolumeAttachment, whose events Kubernetes stores in the namespace default.
 func (r *reporter) formatReasons(reasons []Reason, namespace string) string {
 	parts := make([]string, len(reasons))
 	for i, reason := range reasons {
-		if namespace != "" && namesOtherNamespace(reason.Message, namespace) {
+		if events.NamesOtherNamespace(reason.Message, namespace) {
 			reason.Message = r.explainWithoutNames(reason.Code)
 		}
 		parts[i] = string(reason.Code) + ": " + reason.Message
 	}
 	return text.Truncate(strings.Join(slices.Compact(parts), ". "), maxMessage)
-}
-
-// namespacedObject matches the form in which findings name an object, such as "pod shop/db-0".
-var namespacedObject = regexp.MustCompile(`(?:pod|claim|Lease) ([a-z0-9-]+)/`)
-
-func namesOtherNamespace(message, namespace string) bool {
-	return slices.ContainsFunc(namespacedObject.FindAllStringSubmatch(message, -1), func(match []string) bool { return match[1] != namespace })
 }
 
 // explainWithoutNames returns the general meaning of a reason that involves another namespace.

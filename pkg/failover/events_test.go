@@ -101,11 +101,21 @@ func TestEventKeepsTheDetailsOfItsOwnNamespace(t *testing.T) {
 		"pod shop/db has ha-sidecar.io/failover=x": true,
 		"dial tcp: i/o timeout":                    true,
 		"no other node can take pod shop/db: n2 has host port 80 taken by pod bank/db": false,
+		"no other node can take pod shop/db with bank/db: n2 is cordoned":              false,
+		"there is no Namespace bank, which may opt out":                                false,
 		"the claim shop-2/data does not exist":                                         false,
 	} {
 		r := newReporter(nil, volume.Drivers{}, nil)
 		if got := r.formatReasons([]Reason{{Code: CodeNowhereToGo, Message: message}}, "shop"); strings.Contains(got, message) != shown {
 			t.Errorf("%q became %q", message, got)
 		}
+	}
+}
+
+// Kubernetes stores the events of a VolumeAttachment in the namespace default.
+func TestEventOfAnAttachmentNamesNoPod(t *testing.T) {
+	r := newReporter(nil, volume.Drivers{}, nil)
+	if got := r.formatReasons([]Reason{{Code: CodeOptedOut, Message: "pod bank/db is opted out"}}, ""); strings.Contains(got, "bank") {
+		t.Errorf("the event says %q", got)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
@@ -199,8 +200,13 @@ func (hac *HAController) reportStep(ctx context.Context, op *operation, err erro
 
 	hac.metrics.failures.Inc()
 	for _, obj := range op.subjects() {
+		// The pods of one move can be of several namespaces, and the error may be about any of them.
+		cause := err.Error()
+		if events.NamesOtherNamespace(cause, obj.GetNamespace()) {
+			cause = "the error involves another namespace, so only ha-sidecar's log has it"
+		}
 		hac.event(obj, v1.EventTypeWarning, StepFailedEventReason,
-			"Moving off node %s failed (attempt %d), retrying: %v", op.node, n, err)
+			"Moving off node %s failed (attempt %d), retrying: %s", op.node, n, cause)
 	}
 }
 
@@ -238,12 +244,14 @@ func (hac *HAController) reportDone(ctx context.Context, p *progress, pvs []stri
 	to := sets.List(nodes.Delete(""))
 
 	klog.FromContext(ctx).Info("Finished failover", "pods", pods, "claims", claims, "destinations", to, "persistentVolumes", pvs, "timeline", p.timeline())
+
+	// Kubernetes stores a Node's events in the namespace default, so only the log names the pods and claims.
 	message := fmt.Sprintf("Volumes %v are off this node, %v after the move was decided", pvs, hac.clock.Since(p.received).Round(time.Millisecond))
 	switch left := hac.endedOn(p.node, pods); {
 	case len(left) > 0 && len(to) == 0:
-		message += ". The node still has the old " + formatNames("pod", left) + "; kubectl ha-sidecar status shows whether a successor runs"
+		message += ". The node still has " + formatCount("old pod", left) + "; kubectl ha-sidecar status shows whether a successor runs"
 	case len(pods) > 0:
-		message += ". Moved " + formatNames("pod", pods) + " with " + formatNames("claim", claims)
+		message += ". Moved " + formatCount("pod", pods) + " with " + formatCount("claim", claims)
 	case len(to) > 0:
 		message += ". They go"
 	}
@@ -279,6 +287,14 @@ func (hac *HAController) destinations(from string) map[string]string {
 		}
 	}
 	return nodes
+}
+
+// formatCount says how many objects of a kind there are.
+func formatCount(kind string, names []string) string {
+	if len(names) == 1 {
+		return "1 " + kind
+	}
+	return fmt.Sprintf("%d %ss", len(names), kind)
 }
 
 // formatNames lists the first few names after their kind.

@@ -48,3 +48,20 @@ func TestReleasedReasonsHaveASentence(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedStepShowsNothingOfAnotherNamespace(t *testing.T) {
+	for cause, shown := range map[string]bool{"deleting pod ns/q": true, "deleting pod bank/db": false, "claim ns-2/data": false} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
+			s.failWrites("delete pods", errors.New(cause))
+			s.failover()
+			s.stop()
+
+			want := "involves another namespace"
+			if shown {
+				want = cause
+			}
+			s.wantMessage("FailoverStepFailed p ", want)
+		})
+	}
+}

@@ -141,8 +141,8 @@ func TestFencedIsReportedBeforeTheNextStep(t *testing.T) {
 	})
 }
 
-func TestFailoverDoneNamesThePodAndItsDestination(t *testing.T) {
-	for node, want := range map[string]string{"n2": "Moved pod ns/p with claim ns/claim-a to node n2", "": "Moved pod ns/p with claim ns/claim-a"} {
+func TestFailoverDoneNamesTheDestinationButNoPodOrClaim(t *testing.T) {
+	for node, want := range map[string]string{"n2": "Moved 1 pod with 1 claim to node n2", "": "Moved 1 pod with 1 claim"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFixture(t, aNode(false, reports("h-a")), []string{"a"}, aPod("p", "a"))
 			s.failover()

@@ -126,7 +126,7 @@ func TestPodWithoutAttachmentsIsEvicted(t *testing.T) {
 		s.remove(podsGVR, "ns", "p")
 		advance(time.Minute)
 		s.wrote("patch nodes n1", "evict p uid-p grace=30")
-		s.wantMessage("FailoverDone n1 ", "Moved pod ns/p")
+		s.wantMessage("FailoverDone n1 ", "Moved 1 pod")
 		s.healthy.Store(true)
 		advance(DefaultReconcileInterval)
 		s.held(false)

@@ -46,13 +46,13 @@ func TestDriverIsAskedAtTheQuietIntervalUnlessAReportAwaitsConfirmation(t *testi
 	})
 }
 
-func TestGaugeNamesAClaimWhileItsVolumeFails(t *testing.T) {
+func TestGaugeCountsAFailingClaimWithoutItsName(t *testing.T) {
 	const gauge = "csi_controller_volume_health_status"
 	run(t, nil, baseObjects(), func(r *fixture) {
 		claim := r.claim("pv")
 		r.driver.reports(true, false, volReading(volume.Inaccessible, "VolumeNotFound"))
 		r.waitIntervals(2)
-		r.wantMetric(gauge + "{namespace=" + claim.Namespace + ",persistentvolumeclaim=" + claim.Name + ",status=Inaccessible} 1")
+		r.wantMetric(gauge + "{namespace=" + claim.Namespace + ",status=Inaccessible} 1")
 
 		r.driver.reports(true, false, volume.Reading{Key: volume.Key{Handle: "vol"}})
 		r.waitIntervals(2)

@@ -22,16 +22,20 @@ type monitorMetrics struct {
 	claimWrites   *metrics.CounterVec
 	panics        *metrics.Counter
 
-	// claimHealth has the name that KEP-1432 gives it. adverseClaims are its series, which the event loop owns.
+	// claimHealth has the name that KEP-1432 gives it, but not its label for the claim, because any pod can read the
+	// metrics. adverseCounts are its series, which the event loop owns.
 	claimHealth   *metrics.GaugeVec
-	adverseClaims sets.Set[adverseClaim]
+	adverseCounts map[adverseSeries]int
 }
 
 // adverseClaim is a claim whose volume has a condition, by the controller plugin's report.
 type adverseClaim struct{ namespace, name, status string }
 
-func (c adverseClaim) labels() map[string]string {
-	return map[string]string{"namespace": c.namespace, "persistentvolumeclaim": c.name, "status": c.status}
+// adverseSeries identifies the series that counts the adverse claims of one namespace and status.
+type adverseSeries struct{ namespace, status string }
+
+func (s adverseSeries) labels() map[string]string {
+	return map[string]string{"namespace": s.namespace, "status": s.status}
 }
 
 func newMetrics(registry metrics.KubeRegistry) (*monitorMetrics, error) {
@@ -59,7 +63,7 @@ func newMetrics(registry metrics.KubeRegistry) (*monitorMetrics, error) {
 		panics: set.Counter("ha_sidecar_health_panics_total",
 			"Panics caught while handling an object, a reply or a sweep."),
 		claimHealth: set.GaugeVec("csi_controller_volume_health_status",
-			"1 for each claim whose volume the controller plugin reports as Degraded, Inaccessible or DataLoss.", "namespace", "persistentvolumeclaim", "status"),
+			"Claims whose volume the controller plugin reports as Degraded, Inaccessible or DataLoss.", "namespace", "status"),
 	}
 	return m, set.Register(registry)
 }
@@ -98,13 +102,20 @@ func (m *Monitor) updateClaimHealth(s *snapshot) {
 		}
 	}
 
-	for claim := range m.metrics.adverseClaims.Difference(adverse) {
-		m.metrics.claimHealth.Delete(claim.labels())
-	}
+	counts := map[adverseSeries]int{}
 	for claim := range adverse {
-		m.metrics.claimHealth.With(claim.labels()).Set(1)
+		counts[adverseSeries{claim.namespace, claim.status}]++
 	}
-	m.metrics.adverseClaims = adverse
+
+	for series := range m.metrics.adverseCounts {
+		if counts[series] == 0 {
+			m.metrics.claimHealth.Delete(series.labels())
+		}
+	}
+	for series, count := range counts {
+		m.metrics.claimHealth.With(series.labels()).Set(float64(count))
+	}
+	m.metrics.adverseCounts = counts
 }
 
 func (m *Monitor) adverseClaimsOf(status *Status) (adverse []adverseClaim) {
