@@ -66,7 +66,7 @@ func TestOldPodThatStaysIsAnOutageWhileItsSetWantsIt(t *testing.T) {
 				if o := w.outageOfDatabase(); o.Blocked != (replicas > 0) {
 					t.Errorf("the outage is %+v", o)
 				}
-				if events := w.eventsWith(". Moved 1 pod"); len(events) > 0 {
+				if events := w.eventsWith("Volumes [db-0]", "Moved 1 pod"); len(events) > 0 {
 					t.Errorf("events %q", events)
 				}
 			})
