@@ -21,6 +21,8 @@ type NodeEvidence struct {
 	Filtered []string
 	// Alive has the nodes whose Leases are late, and whose pods probably still work.
 	Alive map[string]SignOfLife
+	// Machines has the nodes whose Leases are late, once the probes of their ports have shown whether their machines run.
+	Machines map[string]Machine
 	// Reconnecting are the nodes whose kubelets run, and stopped renewing their Leases together with a node of Unanswered.
 	// They have probably used the API server of that machine.
 	Reconnecting []string
@@ -28,6 +30,14 @@ type NodeEvidence struct {
 	Rebooting map[string]time.Time
 	// SinceStandby is true if this process had observed the nodes without a gap before it became the leader.
 	SinceStandby bool
+}
+
+// Machine is what the kubelet's port shows of the machine of a node that does not renew its Lease.
+type Machine struct {
+	// Answers is true if its kernel accepts or refuses connections, whatever has become of the kubelet.
+	Answers bool
+	// WasSilent is true if it has been silent at any time since the Lease became late.
+	WasSilent bool
 }
 
 // SignOfLife is what the kubelet's port shows of a node that does not renew its Lease.

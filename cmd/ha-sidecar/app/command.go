@@ -92,7 +92,7 @@ func newCommand(ctx context.Context) *cobra.Command {
 	runControllers(cmd, NewOptions())
 	cmd.SetVersionTemplate("{{.Version}}\n")
 
-	cmd.AddCommand(statuscmd.New(), confirmoff.NewCommand(), newVersionCommand(), newNodeMonitorCommand(), newClusterCommand())
+	cmd.AddCommand(statuscmd.New(), confirmoff.NewCommand(), newVersionCommand(), newNodeMonitorCommand(), newClusterCommand(), newCleanupCommand())
 	cmd.AddCommand(fencetest.NewCommand(fencetest.NewPodCommand()))
 	for _, kind := range fenceTable {
 		if kind.command != nil {

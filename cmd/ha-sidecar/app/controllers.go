@@ -23,6 +23,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/replacer"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/toleration"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
@@ -262,6 +263,7 @@ type controllers struct {
 	provisioner *provisioning
 	mover       *hacontroller.HAController
 	replacer    *replacer.Controller
+	tolerations *toleration.Controller
 	surveyor    *survey.Surveyor
 	// fences are in the order in which they are tried.
 	fences []fence
@@ -271,6 +273,8 @@ type controllers struct {
 	testResults *classfence.Proofs
 	// denials is the result of the last check of the permissions, or nil before the first.
 	denials atomic.Pointer[[]permissions.Denial]
+	// mayPatchPods is true if tolerations is not nil, and has the right that it needs.
+	mayPatchPods atomic.Bool
 }
 
 // clean reports whether no publish or unpublish call can still take effect. Other calls do not matter

@@ -1,18 +1,11 @@
 package app
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
-	"os"
 	"time"
 
-	"github.com/spf13/cobra"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/detachfence"
@@ -25,7 +18,7 @@ import (
 // detachFence has the driver's own attacher detach the volume, before any pod is deleted.
 var detachFence = &fenceKind{
 	name: string(classfence.Detach), scope: volume.ScopeVolume, declared: true, timeout: 20 * time.Second,
-	build: buildDetachFence, command: newCleanupCommand,
+	build:  buildDetachFence,
 	rights: []permissions.Right{{Resource: "configmaps", Verbs: "get update", Namespace: permissions.OwnNamespace, Name: detachfence.ConfigMap}},
 }
 
@@ -54,38 +47,6 @@ func buildDetachFence(d deps, c *controllers) (fence, error) {
 		fencer: fencer, run: fencer.Run, accepts: detachfence.Accepts, lasts: resumption.Check, acknowledged: detachfence.Acknowledged,
 		problems: fencer.Problems, waits: fencer.Waits,
 	}, nil
-}
-
-func newCleanupCommand() *cobra.Command {
-	var kubeconfig, namespace string
-	cmd := &cobra.Command{
-		Use:   "cleanup",
-		Short: "Remove what the detach fence leaves behind after an uninstall or a rollback",
-		Long: "cleanup removes the finalizer " + detachfence.Finalizer + " from all VolumeAttachments, and deletes the ConfigMap\n" +
-			detachfence.ConfigMap + ". Run it once ha-sidecar cluster is uninstalled, off or rolled back. It deletes no pod.",
-		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			namespace = cmp.Or(namespace, ownNamespace())
-			if namespace == "" {
-				return &UsageError{errors.New("name the namespace of ha-sidecar cluster with --namespace")}
-			}
-
-			clients, err := kube.NewClients(cmd.Context(), kube.Config{Kubeconfig: kubeconfig, UserAgent: "ha-sidecar-cleanup/" + version.Get().Version})
-			if err != nil {
-				return err
-			}
-
-			if err := detachfence.Cleanup(cmd.Context(), clients.Work, namespace, cmd.OutOrStdout()); err != nil {
-				return err
-			}
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), "The detach fence has no finalizer left, and no ConfigMap in namespace "+namespace+".")
-			return err
-		},
-	}
-
-	cmd.Flags().StringVar(&kubeconfig, "kubeconfig", os.Getenv("KUBECONFIG"), "path of a kubeconfig; empty: the Pod's ServiceAccount")
-	cmd.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of ha-sidecar cluster; empty: the Pod's")
-	return cmd
 }
 
 // detachFenced returns a function that reports whether a volume has the detach fence. It returns nil beside a driver.

@@ -172,6 +172,12 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 			return nil, err
 		}
 		tasks = append(tasks, more...)
+
+		tolerations, err := buildTolerations(d, c, statefulSets.GetStore())
+		if err != nil {
+			return nil, err
+		}
+		tasks = append(tasks, tolerations)
 	}
 
 	if d.opts.elects() {

@@ -47,6 +47,8 @@ func denialsTask(d deps, enabled []string, c *controllers) task {
 
 // refreshDenials checks the permissions. It keeps the last result if the caller has given up meanwhile.
 func (d deps) refreshDenials(ctx context.Context, enabled []string, c *controllers) {
+	d.checkRightToPatchPods(ctx, c)
+
 	denials := d.checkPermissions(ctx, enabled, c)
 	if ctx.Err() == nil {
 		c.denials.Store(&denials)

@@ -56,8 +56,8 @@ func buildSurvey(d deps, c *controllers, statefulSets cache.SharedIndexInformer)
 		Observes:       d.opts.Failover.Mode == string(failover.ModeObserve), OverridesBudgets: d.opts.Failover.OverridePDB,
 		Dependencies: d.dependencyChecker(c).Check,
 		Outages:      outages.Now, LowerOrdinalDown: outages.LowerOrdinalDown, FenceWaits: c.fenceWaits,
-		DriverReports: d.driverMovesPods(),
-		Informers:     d.shared, StatefulSets: statefulSets, Budgets: budgets, Registry: d.registry, Clock: clock.RealClock{},
+		DriverReports: d.driverMovesPods(), PreventsSecondWriter: c.preventsSecondWriter,
+		Informers: d.shared, StatefulSets: statefulSets, Budgets: budgets, Registry: d.registry, Clock: clock.RealClock{},
 		MovedLastHour: outages.MovedLastHour, Holds: c.holds, Subjects: outages.Subjects, Recorder: d.bulkEvents,
 	})
 	if err != nil {

@@ -21,7 +21,8 @@ type Fate struct {
 	SecondWriter bool
 }
 
-// FateOf returns what becomes of a pod if its node is unreachable, and nothing fences that node.
+// FateOf returns what becomes of a pod if its node is unreachable, and ha-sidecar neither fences that node nor keeps
+// the pod from its eviction.
 func (r Reader) FateOf(pod *v1.Pod) Fate {
 	// Other controllers, such as a StatefulSet, wait until the old pod is gone. Only its kubelet can confirm that.
 	replacesAtOnce := IsOwnedBy(pod, "ReplicaSet") || IsOwnedBy(pod, "ReplicationController") || IsOwnedBy(pod, "Job")
@@ -51,15 +52,16 @@ func withoutEphemeralVolumes(pod *v1.Pod) *v1.Pod {
 	return &copied
 }
 
-// evictedAfter returns how long a pod tolerates an unreachable node. Kubernetes goes by the first toleration that
-// matches, and its admission adds one for five minutes to a pod that has none.
+// evictedAfter returns how long a pod tolerates an unreachable node. Kubernetes' admission adds a toleration for five
+// minutes to a pod that has none.
 func evictedAfter(pod *v1.Pod) (after time.Duration, isEvicted bool) {
-	i := slices.IndexFunc(pod.Spec.Tolerations, toleratesUnreachable)
+	tolerations := ownTolerations(pod)
+	i := findToleration(tolerations, v1.TaintNodeUnreachable)
 	if i < 0 {
 		return 0, true
 	}
 
-	seconds := pod.Spec.Tolerations[i].TolerationSeconds
+	seconds := tolerations[i].TolerationSeconds
 	if seconds == nil {
 		return 0, false
 	}

@@ -37,6 +37,12 @@ const (
 	checkCommon   = "check what these nodes have in common, such as the storage system or the network"
 )
 
+// The texts for a pod whose eviction ha-sidecar prevents, because its successor would be a second writer.
+const (
+	KeptFromEviction   = "While the machine answers, ha-sidecar keeps Kubernetes from replacing the pod, which would start a second writer"
+	AcceptSecondWriter = "if two writers do no harm, annotate the pod ha-sidecar.io/allow-unsafe-volumes=true"
+)
+
 // The parts of remedies that only help if the storage has a fence, as declareFence does.
 const (
 	setFence       = "run `kubectl ha-sidecar fence test` for " + anyClass + ", and set --fence (failover.fence in the chart); if the storage has none, also run ha-sidecar cluster with the power fence"

@@ -123,6 +123,8 @@ type observation struct {
 	lateAfter time.Duration
 	// answered is true if the kubelet's port has answered while the Lease was late.
 	answered bool
+	// wasSilent is true if the port has missed two probes in a row while the Lease was late.
+	wasSilent bool
 	// readsOff is true if a power device has read the machine as off since this renewal.
 	readsOff bool
 	// reportedAgain is true if the kubelet has ended Ready=Unknown since this renewal.
@@ -261,6 +263,7 @@ func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 	before := l.evidence
 	l.evidence, l.silent = l.evaluatePorts(now)
 	l.evidence.Alive = l.findSignsOfLife(now)
+	l.evidence.Machines = l.findMachines(now)
 	l.evidence.Rebooting = l.findRebooting(now)
 	l.evidence.Reconnecting = l.findReconnecting(l.evidence, now)
 	l.oldestRenewal = l.findOldestRenewal(now)

@@ -42,6 +42,14 @@ type port struct {
 
 func (p port) answers() bool { return !p.probedAt.IsZero() && p.missedSince.IsZero() }
 
+// silentTime is the time from the first to the last of the probes that the port has missed in a row.
+func (p port) silentTime() time.Duration {
+	if p.missedSince.IsZero() {
+		return 0
+	}
+	return p.probedAt.Sub(p.missedSince)
+}
+
 // refuses reports whether the port refuses connections, and no renewal has shown yet that a firewall does that.
 func (p port) refuses() bool { return p.answers() && !p.refusedSince.IsZero() }
 
@@ -201,6 +209,7 @@ func (l *Leases) recordProbes(began time.Time, names []string, results []probeRe
 		p, result := l.ports[name].after(results[i], began, seen.at)
 		if seen.isLate(began) {
 			seen.answered = seen.answered || p.answers()
+			seen.wasSilent = seen.wasSilent || p.silentTime() > 0
 			seen.life = seen.life.after(result, began)
 		}
 		l.seen[name] = seen

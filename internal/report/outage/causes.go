@@ -125,6 +125,11 @@ func (t *Tracker) warnOfSecondWriter(why move.Finding, pod *v1.Pod) move.Finding
 		return why
 	}
 
+	if move.IsKeptFromEviction(pod) {
+		why.Note = move.Join(". ", why.Note, move.KeptFromEviction+"; "+move.AcceptSecondWriter)
+		return why
+	}
+
 	why.Note = move.Join(". ", why.Note, move.SecondWriter.Forecast().Meaning)
 	if why.Reason == move.Maintenance {
 		why.Remedy = "to move the pod now, uncordon the node; a pause would not keep Kubernetes from replacing it"

@@ -109,3 +109,6 @@ var Moving = []Right{
 	{Resource: "nodes/status", Verbs: "patch"},
 	{Resource: "volumeattachments.storage.k8s.io", Verbs: "patch delete"},
 }
+
+// Tolerations is what keeping Kubernetes from starting a second writer needs.
+var Tolerations = []Right{{Resource: "pods", Verbs: "patch"}}

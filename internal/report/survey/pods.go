@@ -52,7 +52,7 @@ func (s *Surveyor) forecast(ctx context.Context, nodes []string) ([]status.Pod, 
 	for i := range pods {
 		if pod := get[v1.Pod](s.pods, pods[i].Namespace+"/"+pods[i].Name); pod != nil && !isProtectedFromAll(&pods[i]) {
 			s.fitRemediesToStorage(&pods[i], pod)
-			addFate(&pods[i], reader.FateOf(pod))
+			s.addFate(&pods[i], pod, reader.FateOf(pod))
 		}
 	}
 	return pods, nil
@@ -63,7 +63,7 @@ func isProtectedFromAll(p *status.Pod) bool {
 }
 
 // addFate adds what Kubernetes would do with a pod that ha-sidecar leaves on a failed node.
-func addFate(p *status.Pod, fate move.Fate) {
+func (s *Surveyor) addFate(p *status.Pod, pod *v1.Pod, fate move.Fate) {
 	// A pod whose volumes are not ours has no outcome, but its user must know of this danger too.
 	if p.DeadNode.Result == "" && fate.SecondWriter {
 		row := move.NotWatched.Forecast()
@@ -76,7 +76,14 @@ func addFate(p *status.Pod, fate move.Fate) {
 	}
 
 	// In the other failures the machine is off, so the first copy does not write.
-	if hang := &p.DeadNode; hang.Replaced && fate.SecondWriter {
+	hang := &p.DeadNode
+	switch {
+	case !hang.Replaced || !fate.SecondWriter:
+		// Kubernetes starts no second writer.
+	case s.cfg.PreventsSecondWriter != nil && s.cfg.PreventsSecondWriter(pod, fate):
+		hang.Message = move.Join(". ", hang.Message, move.KeptFromEviction)
+		hang.Remedy = move.Join("; or, ", hang.Remedy, move.AcceptSecondWriter)
+	default:
 		row := move.SecondWriter.Forecast()
 		hang.SecondWriter = true
 		hang.Message = move.Join(". ", hang.Message, row.Meaning)

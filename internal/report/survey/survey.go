@@ -95,6 +95,9 @@ type Config struct {
 	// Holds explains why each hold lasts.
 	Holds func() []status.Wait
 
+	// PreventsSecondWriter reports whether Kubernetes would be kept from replacing a pod while its machine answers. It may
+	// be nil.
+	PreventsSecondWriter func(*v1.Pod, move.Fate) bool
 	// Observes is true if ha-sidecar only reports what it would do, and moves no pod.
 	Observes bool
 	// DriverReports is true if the driver's own reports move pods, so that a lost path needs no node monitor.

@@ -168,6 +168,9 @@ func (c connection) serve(req *http.Request) (*http.Response, error) {
 
 // serveSpecially answers the requests that do more, or less, than to store an object.
 func (w *world) serveSpecially(a clienttesting.Action) (handled bool, _ runtime.Object, _ error) {
+	if w.lacksRight(a.GetVerb(), a.GetResource().Resource, a.GetSubresource()) {
+		return true, nil, apierrors.NewForbidden(a.GetResource().GroupResource(), "", errors.New("no role allows it"))
+	}
 	if w.webhook != nil && slices.Contains([]string{"create", "update", "patch", "delete"}, a.GetVerb()) {
 		if err := w.webhook(a); err != nil {
 			return true, nil, err
@@ -180,7 +183,8 @@ func (w *world) serveSpecially(a clienttesting.Action) (handled bool, _ runtime.
 			w.recordEvent(obj)
 			return true, obj, nil
 		case *authorizationv1.SelfSubjectAccessReview:
-			obj.Status.Allowed = true
+			asked := obj.Spec.ResourceAttributes
+			obj.Status.Allowed = !w.lacksRight(asked.Verb, asked.Resource, asked.Subresource)
 			return true, obj, nil
 		case *policyv1.Eviction:
 			if err := w.checkBudget(obj.Name); err != nil {
@@ -194,6 +198,10 @@ func (w *world) serveSpecially(a clienttesting.Action) (handled bool, _ runtime.
 		}
 	}
 	return false, nil, nil
+}
+
+func (w *world) lacksRight(verb, resource, subresource string) bool {
+	return w.mayNotPatchPods && verb == "patch" && resource == "pods" && subresource == ""
 }
 
 // deniesAll is a webhook on a resource that fails closed, and does not answer.

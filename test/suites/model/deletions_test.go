@@ -101,10 +101,21 @@ func (w *world) evictForTaint(node *v1.Node) {
 	}
 }
 
-// evictAfterToleration deletes the pods of a node that has not been Ready for as long as they tolerate by default.
+// evictAfterToleration deletes the pods of a node that has not been Ready for as long as they tolerate by default. A
+// toleration without tolerationSeconds cancels that, and the time begins again when it gets them back.
 func (w *world) evictAfterToleration(node *v1.Node) {
 	state := nodestate.Reported(node)
-	if w.stalled || state.Ready() || hasOutOfService(node) || time.Since(state.Since) < defaultToleration {
+	if state.Ready() {
+		return
+	}
+
+	for _, pod := range w.pods {
+		if pod.Spec.NodeName == node.Name && toleratesForEver(pod, state) {
+			w.toleratedAt[pod.UID] = time.Now()
+		}
+	}
+
+	if w.stalled || hasOutOfService(node) || time.Since(state.Since) < defaultToleration {
 		return
 	}
 	// Kubernetes removes its NoExecute taints while no node is Ready, so the toleration begins again afterwards.
@@ -112,10 +123,21 @@ func (w *world) evictAfterToleration(node *v1.Node) {
 		return
 	}
 	for _, pod := range w.podsOn(node.Name) {
-		if !slices.Equal(pod.Spec.Tolerations, toleratesAll) && pod.DeletionTimestamp == nil && !kube.IsMirror(pod) {
+		if time.Since(w.toleratedAt[pod.UID]) >= defaultToleration && pod.DeletionTimestamp == nil && !kube.IsMirror(pod) {
 			w.editPod(pod.Name, func(pod *v1.Pod) { markDisrupted(pod); terminate(pod) })
 		}
 	}
+}
+
+// toleratesForEver reports whether the first toleration for the taint of a node that is not Ready has no time limit.
+func toleratesForEver(pod *v1.Pod, state nodestate.State) bool {
+	taint := v1.Taint{Key: v1.TaintNodeNotReady, Effect: v1.TaintEffectNoExecute}
+	if state.Unknown() {
+		taint.Key = v1.TaintNodeUnreachable
+	}
+
+	i := slices.IndexFunc(pod.Spec.Tolerations, func(t v1.Toleration) bool { return t.ToleratesTaint(logr.Discard(), &taint, true) })
+	return i >= 0 && pod.Spec.Tolerations[i].TolerationSeconds == nil
 }
 
 // attemptEviction reads the pod by its name, patches the pod that it has read, and deletes by name.

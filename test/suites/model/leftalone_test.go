@@ -19,10 +19,16 @@ func withFileUser(s setup) setup {
 	return s
 }
 
+// leftToKubernetes has a pod whose second writer ha-sidecar lacks the right to prevent.
+func leftToKubernetes(s setup) setup {
+	s.mayNotPatchPods = true
+	return withFileUser(s)
+}
+
 func TestSecondWriterPagesBeforeItStartsAndWhileItRuns(t *testing.T) {
 	for name, before := range map[string]func(*v1.Node){"without warning": func(*v1.Node) {}, "in maintenance": cordon} {
 		t.Run(name, func(t *testing.T) {
-			play(t, withFileUser(onlyDetach), func(w *world) {
+			play(t, leftToKubernetes(onlyDetach), func(w *world) {
 				w.do(func() { w.keepWorkloads("notes") })
 				w.do(func() { w.editNode("n4", before) })
 				w.run(time.Minute)
@@ -46,7 +52,7 @@ func TestSecondWriterPagesBeforeItStartsAndWhileItRuns(t *testing.T) {
 }
 
 func TestForceDeleteDoesNotEndThePageForASecondWriter(t *testing.T) {
-	play(t, withFileUser(onlyDetach), func(w *world) {
+	play(t, leftToKubernetes(onlyDetach), func(w *world) {
 		w.do(func() { w.keepWorkloads("notes") })
 		w.each(stopKubelet, "n4")
 		w.await("two pods write", 8*time.Minute, func() bool { return len(w.writersOf("notes")) == 2 })
@@ -76,7 +82,7 @@ func TestSecondWriterBesideAStalledKubeletPages(t *testing.T) {
 }
 
 func TestNoRemedyPromisesThatAPauseKeepsAPodFromKubernetes(t *testing.T) {
-	play(t, withFileUser(setup{}), func(w *world) {
+	play(t, leftToKubernetes(setup{}), func(w *world) {
 		w.do(func() {
 			w.keepWorkloads("notes")
 			w.editNode("n4", cordon)
@@ -139,7 +145,7 @@ func TestForecastSaysWhetherKubernetesWouldStartASecondWriter(t *testing.T) {
 		"a toleration": {withPod(func(pod *v1.Pod) { pod.Spec.Tolerations = staysForEver }), false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, withFileUser(onlyDetach), func(w *world) {
+			play(t, leftToKubernetes(onlyDetach), func(w *world) {
 				var pod string
 				w.do(func() {
 					pod = w.podOf("notes").Name

@@ -3,7 +3,6 @@ package model
 import (
 	"cmp"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -177,8 +176,10 @@ func defaultTolerations() (tolerations []v1.Toleration) {
 	return tolerations
 }
 
+// hasOwnTolerations disregards tolerationSeconds, which ha-sidecar changes.
 func hasOwnTolerations(pod *v1.Pod) bool {
-	return len(pod.Spec.Tolerations) > 0 && !reflect.DeepEqual(pod.Spec.Tolerations, defaultTolerations())
+	isSame := func(a, b v1.Toleration) bool { return a.MatchToleration(&b) }
+	return len(pod.Spec.Tolerations) > 0 && !slices.EqualFunc(pod.Spec.Tolerations, defaultTolerations(), isSame)
 }
 
 // restartNAS makes all mounts of ReadWriteMany claims stale. The mount of a new pod works, on any node.

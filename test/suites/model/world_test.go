@@ -101,6 +101,8 @@ type setup struct {
 	fixedPlacement bool
 	// rejectsProbes is a NetworkPolicy that refuses each connection to a kubelet, as those of k3s do.
 	rejectsProbes bool
+	// mayNotPatchPods is an installation without the admission policy under which the chart grants that right.
+	mayNotPatchPods bool
 	// rolesLag is how long each read of the RBAC roles takes.
 	rolesLag time.Duration
 	// verbose adds the whole log at -v=4 to the history.
@@ -171,6 +173,8 @@ type world struct {
 	stalled, detachStalled bool
 	// evictor is the client of taint eviction, and collector that of the garbage collector.
 	evictor, collector limitedClient
+	// toleratedAt is when each pod last tolerated its failed node without a time limit.
+	toleratedAt map[types.UID]time.Time
 	// evicting has the pods whose taint eviction has begun, and forced those that ha-sidecar has deleted by force.
 	evicting, forced sets.Set[types.UID]
 	// lying is true if a device reports a machine as off that is not, or if a user causes two writers on purpose.
@@ -241,7 +245,7 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 			nodes: map[string]*v1.Node{}, pods: map[string]*v1.Pod{}, attachments: map[string]*storagev1.VolumeAttachment{},
 			attaching: sets.New[types.UID](), evicting: sets.New[types.UID](), forced: sets.New[types.UID](), servedAt: map[member]time.Time{},
 			unwantedSince: map[types.UID]time.Time{}, unwanted: map[string]bool{}, ownFaults: map[string]ownFault{},
-			slowMounts: map[string]slowMount{}, workloadNamespace: namespace,
+			slowMounts: map[string]slowMount{}, toleratedAt: map[types.UID]time.Time{}, workloadNamespace: namespace,
 			unconfirmedOffs: map[string]offState{}, deniedEvictions: sets.New[types.UID](),
 			fragileWorkloads: fragileWorkloads{hadQuorumAt: map[string]time.Time{}},
 		}

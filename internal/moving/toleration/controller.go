@@ -1,0 +1,187 @@
+package toleration
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/tools/record"
+	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+const (
+	// interval is the pause between two rounds. While all nodes work, a round only finds two indexes empty.
+	interval = 2 * time.Second
+	// roundTimeout outlasts a dead webhook that fails open, for which the API server waits up to 30 seconds.
+	roundTimeout = 40 * time.Second
+	// retryAfter is the pause before a pod whose patch has failed is tried again.
+	retryAfter = 30 * time.Second
+	// patchesAtOnce bounds the requests in flight.
+	patchesAtOnce = 8
+)
+
+// Config configures a Controller. The caller runs the informers.
+type Config struct {
+	Drivers volume.Drivers
+	// Enforces is false in observe mode, in which the Controller only puts tolerations back.
+	Enforces bool
+	Evidence func() volume.NodeEvidence
+
+	// Client must refuse writes unless the process leads.
+	Client       kubernetes.Interface
+	Informers    informers.SharedInformerFactory
+	StatefulSets cache.Store
+	Recorder     record.EventRecorder
+}
+
+// Controller makes the tolerations of a pod endless for as long as its eviction would start a second writer.
+type Controller struct {
+	cfg Config
+	// key is the annotation of the pods that this installation keeps.
+	key        string
+	reader     move.Reader
+	nodes      corelisters.NodeLister
+	podsByNode kube.Index[v1.Pod]
+	// keptPods has the pods with that annotation under "", and hungNodes the nodes whose container runtime hangs.
+	keptPods  kube.Index[v1.Pod]
+	hungNodes kube.Index[v1.Node]
+	synced    []cache.DoneChecker
+	// failed has the UIDs of the pods whose last patch has failed, for retryAfter.
+	failed *utilcache.Expiring
+}
+
+// New returns a Controller. It requests the informers that it needs from cfg.Informers.
+func New(cfg Config) (*Controller, error) {
+	core := cfg.Informers.Core().V1()
+	c := &Controller{cfg: cfg, key: move.TolerationsKey(cfg.Drivers.Name()), nodes: core.Nodes().Lister(), failed: utilcache.NewExpiring()}
+
+	storage := cfg.Informers.Storage().V1()
+	for _, informer := range []cache.SharedIndexInformer{
+		core.Pods().Informer(), core.Nodes().Informer(), core.PersistentVolumeClaims().Informer(), core.PersistentVolumes().Informer(),
+		storage.CSIDrivers().Informer(), storage.CSINodes().Informer(),
+	} {
+		c.synced = append(c.synced, informer.HasSyncedChecker())
+	}
+
+	var errs [4]error
+	c.reader.Objects, errs[0] = move.CachedObjects(cfg.Informers, cfg.StatefulSets)
+	c.podsByNode, errs[1] = kube.PodsByNode(core.Pods().Informer())
+	c.keptPods, errs[2] = kube.NewIndex(core.Pods().Informer(), "toleration/kept", indexIf(c.isKept))
+	c.hungNodes, errs[3] = kube.NewIndex(core.Nodes().Informer(), "toleration/hung", indexIf(hasHungRuntime))
+	return c, errors.Join(errs[:]...)
+}
+
+// indexIf returns the keys of an index that has the matching objects under "".
+func indexIf[T any](matches func(*T) bool) func(*T) []string {
+	return func(obj *T) []string {
+		if matches(obj) {
+			return []string{""}
+		}
+		return nil
+	}
+}
+
+func hasHungRuntime(node *v1.Node) bool { return nodestate.Reported(node).RuntimeHangs }
+
+func (c *Controller) isKept(pod *v1.Pod) bool { return metav1.HasAnnotation(pod.ObjectMeta, c.key) }
+
+// Run keeps pods, and lets them go again, until ctx ends.
+func (c *Controller) Run(ctx context.Context) error {
+	// With a cache that is still empty, a pod would seem to have no volume, and would be let go.
+	if cache.WaitFor(ctx, "", c.synced...) {
+		wait.UntilWithContext(ctx, c.reconcile, interval)
+	}
+	return nil
+}
+
+func (c *Controller) reconcile(ctx context.Context) {
+	evidence := c.cfg.Evidence()
+	nodes := slices.Collect(maps.Keys(evidence.Machines))
+	for _, node := range c.hungNodes("") {
+		nodes = append(nodes, node.Name)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
+	defer cancel()
+	var patches errgroup.Group
+	patches.SetLimit(patchesAtOnce)
+
+	// The pods to keep come first, because Kubernetes' timer runs for them.
+	slices.Sort(nodes)
+	for _, node := range slices.Compact(nodes) {
+		for _, pod := range c.podsByNode(node) {
+			if !move.IsKeptFromEviction(pod) && c.shouldKeep(pod, evidence) {
+				patches.Go(func() error { return c.try(ctx, pod, c.keep) })
+			}
+		}
+	}
+	for _, pod := range c.keptPods("") {
+		if !c.shouldKeep(pod, evidence) {
+			patches.Go(func() error { return c.try(ctx, pod, c.letGo) })
+		}
+	}
+
+	if err := patches.Wait(); err != nil {
+		klog.FromContext(ctx).Error(err, "Failed to change the tolerations of a pod, will retry")
+	}
+}
+
+// try changes a pod, unless that has failed a short while ago.
+func (c *Controller) try(ctx context.Context, pod *v1.Pod, change func(context.Context, *v1.Pod) error) error {
+	if _, hasFailed := c.failed.Get(pod.UID); hasFailed || ctx.Err() != nil {
+		return nil
+	}
+
+	// After a conflict the cache is behind, and the next round has the newer pod.
+	err := change(ctx, pod)
+	if err == nil || apierrors.IsConflict(err) || apierrors.IsNotFound(err) {
+		return nil
+	}
+
+	c.failed.Set(pod.UID, struct{}{}, retryAfter)
+	return err
+}
+
+func (c *Controller) keep(ctx context.Context, pod *v1.Pod) error {
+	tolerations, saved := move.EndlessTolerations(pod)
+	if saved == "" {
+		klog.FromContext(ctx).V(4).Info("Not keeping a pod, because it does not tolerate its failed node at all", "pod", klog.KObj(pod))
+		return nil
+	}
+	if err := patch(ctx, c.cfg.Client, pod, tolerations, c.key, &saved); err != nil {
+		return err
+	}
+
+	klog.FromContext(ctx).Info("Keeping Kubernetes from evicting a pod whose machine still runs", "pod", klog.KObj(pod), "node", pod.Spec.NodeName)
+	c.cfg.Recorder.Eventf(pod, v1.EventTypeWarning, ReasonEvictionPrevented,
+		"Removed tolerationSeconds, because node %s still runs and cannot stop this pod, so a replacement would be a second writer. Repair the node; or, %s",
+		pod.Spec.NodeName, move.AcceptSecondWriter)
+	return nil
+}
+
+func (c *Controller) letGo(ctx context.Context, pod *v1.Pod) error {
+	if err := putBack(ctx, c.cfg.Client, pod, c.key); err != nil {
+		return err
+	}
+
+	klog.FromContext(ctx).Info("Put back the tolerations of a pod", "pod", klog.KObj(pod), "node", pod.Spec.NodeName)
+	c.cfg.Recorder.Event(pod, v1.EventTypeNormal, ReasonEvictionAllowed, "Put tolerationSeconds back, so Kubernetes evicts this pod from a failed node as usual")
+	return nil
+}

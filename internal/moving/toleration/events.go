@@ -1,0 +1,7 @@
+package toleration
+
+// The reasons of the events on a pod.
+const (
+	ReasonEvictionPrevented = "EvictionPrevented"
+	ReasonEvictionAllowed   = "EvictionAllowed"
+)

@@ -1,0 +1,40 @@
+package nodestate
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// findMachines returns the value of volume.NodeEvidence.Machines.
+func (l *Leases) findMachines(now time.Time) (machines map[string]volume.Machine) {
+	isFirewall := sync.OnceValue(func() bool { return l.allWitnessesRefuse(now) })
+	for name, seen := range l.seen {
+		if !seen.answered && !seen.wasSilent {
+			continue
+		}
+
+		// A few lost packets do not make a machine silent.
+		p := l.ports[name]
+		answers := seen.answered && p.silentTime() < silentFor && !l.seemsOff(name, now)
+		if !p.refusedSince.IsZero() && isFirewall() {
+			answers = false
+		}
+
+		if machines == nil {
+			machines = map[string]volume.Machine{}
+		}
+		machines[name] = volume.Machine{Answers: answers, WasSilent: seen.wasSilent}
+	}
+	return machines
+}
+
+// allWitnessesRefuse reports whether the ports of the nodes that renew their Leases refuse connections too. It is then a
+// firewall that refuses, and it would also refuse for a dead machine.
+func (l *Leases) allWitnessesRefuse(now time.Time) bool {
+	sample, _ := l.witnesses(now)
+	accepts := func(name string) bool { return l.ports[name].refusedSince.IsZero() }
+	return len(sample) > 0 && !slices.ContainsFunc(sample, accepts)
+}
