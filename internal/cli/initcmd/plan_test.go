@@ -26,10 +26,10 @@ func TestNothingIsDeclaredForTheUser(t *testing.T) {
 		var got struct {
 			Cluster      struct{ Fences, Power map[string]string }
 			Failover     map[string]string
-			RequireProof bool
+			RequireProof *bool
 		}
 		must(t, yaml.Unmarshal([]byte(values+power), &got))
-		if len(got.Cluster.Fences)+len(got.Cluster.Power) > 0 || !cmp.Equal(got.Failover, map[string]string{"mode": "observe", "requireProof": "true"}) || !got.RequireProof {
+		if len(got.Cluster.Fences)+len(got.Cluster.Power) > 0 || !cmp.Equal(got.Failover, map[string]string{"mode": "observe"}) || got.RequireProof != nil {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}
@@ -230,5 +230,5 @@ func TestOnlyAPodThatKubernetesWouldRunTwiceIsNamed(t *testing.T) {
 		wiki, _ := w.database("wiki-a", "worker-1", "nfs.csi.k8s.io")
 		wiki.OwnerReferences[0].Kind = "ReplicaSet"
 		wiki.Spec.Containers[0].VolumeMounts = []v1.VolumeMount{{Name: "data"}}
-	}, "Pod shop/wiki-a: if its node became unreachable and no fence stopped that node in time, Kubernetes would start a second writer", "shop/db-0")
+	}, "Pod shop/wiki-a: if its machine answered nothing but still ran, and no fence stopped it in time, Kubernetes would start a second writer", "shop/db-0")
 }

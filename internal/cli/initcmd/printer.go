@@ -114,7 +114,7 @@ func (p *plan) powerText() string {
 	if len(p.entries) == 0 {
 		devices = set("devices", "[]", "No node was found that a built-in agent can switch. "+powerPage+" has the other agents.")
 	}
-	w.settings("", []setting{set("requireProof", "true", "An entry that names the wrong machine allows two writers, so none is used before it is proven."), devices})
+	w.settings("", []setting{devices})
 	anchors := map[string]bool{}
 	for _, e := range p.entries {
 		inherits := e.node != "" && anchors[e.agent]

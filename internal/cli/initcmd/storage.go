@@ -28,7 +28,8 @@ func (p *planner) checkClasses() {
 		driver := classfence.DriverOf(class)
 		withoutFence := staysWithoutFence
 		if !kube.AttachRequired(p.csiDrivers[driver]) {
-			withoutFence += " The pods of a Deployment or a Job do not stay: after about 6 minutes Kubernetes starts a second writer, unless the claim is ReadWriteOncePod."
+			withoutFence += " Kubernetes replaces the pods of a Deployment or a Job after about 6 minutes, unless the claim is ReadWriteOncePod. " +
+				"In enforce, ha-sidecar prevents that while the machine answers. A machine that is only cut off from the cluster can still be a second writer."
 		}
 
 		declared, refusal := classfence.Declared(class, "", p.csiDrivers[driver])
@@ -87,7 +88,7 @@ func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
 	}
 	if proposed == classfence.Detach && known.SpansBackends {
 		advice = append(advice, "A StorageClass of driver "+driver+" can span several backends, and a fence test proves only the one that its volume is on. "+
-			"Keep failover.requireProof, and repeat the test until status asks for no other.")
+			"Repeat the test until status asks for no other.")
 	}
 	// Any other driver gets a step that changes its attacher.
 	if proposed == classfence.Detach && known.MayAttachAgain(true) && p.isManaged(driver) {
@@ -100,11 +101,15 @@ func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
 	if known.OnNodes {
 		advice = append(advice, "If the storage runs on these nodes, give its daemons the toleration {key: "+hold.Taint(volume.ClusterName).Key+", operator: Exists}, so that they can start on a held node.")
 	}
+	if known.Loses != "" && len(p.entries) > 0 {
+		advice = append(advice, "The power fence does not switch off a silent machine that writes a volume of "+known.Title+", because that would lose "+known.Loses+". "+
+			"Its pods stay. To accept that loss, annotate the StorageClass ha-sidecar.io/allow-lost-writes=true.")
+	}
 	if proposed == classfence.Network {
 		advice = append(advice, "With Rook, that toleration belongs in the CephCluster's placement. deploy/recipes/rook-cluster/ceph-cluster.yaml is the patch.")
 	}
-	if turnOn := known.OwnFailoverAdvice(); turnOn != "" {
-		advice = append(advice, sentence(turnOn)+" It may be all that moves a pod after a pulled cord, and ha-sidecar works beside it.")
+	if known.Loses != "" {
+		advice = append(advice, known.OwnFailover+" may be all that moves a pod after a pulled cord, but it can lose "+known.Loses+". To accept that, "+known.TurnOn+".")
 	} else if known.OwnFailover != "" {
 		advice = append(advice, "If you use "+known.OwnFailover+", keep it on. It may be all that moves a pod after a pulled cord, and ha-sidecar works beside it.")
 	}
@@ -149,7 +154,7 @@ func (p *planner) checkPods() {
 
 func secondWriterWarning() string {
 	row := move.SecondWriter.Forecast()
-	return "if its node became unreachable and no fence stopped that node in time, " + row.Meaning + "; " + row.Remedy + "."
+	return "if its machine answered nothing but still ran, and no fence stopped it in time, " + row.Meaning + "; " + row.Remedy + "."
 }
 
 // findObstacle returns the gravest one, or "".

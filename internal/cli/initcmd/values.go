@@ -62,7 +62,7 @@ func (p *planner) clusterValues() []setting {
 	if len(p.fences) > 0 {
 		values = append(values, setting{
 			key: "fences", value: openMap, children: p.fences,
-			reason: "A storage fence takes a volume from a failed node. A wrong one allows two writers, so declare each only after its test has passed.",
+			reason: "A storage fence takes a volume from a failed node. It is used only once it has passed its test.",
 		})
 	}
 	return values
@@ -96,12 +96,11 @@ func imageValues(image string) []setting {
 func (p *planner) failoverValues() []setting {
 	values := append([]setting{
 		set("mode", "observe", "ha-sidecar only reports what it would do. Change this to enforce once you agree with its status."),
-		set("requireProof", "true", "A storage fence is used only for volumes like one that has passed its test."),
 		offer("scope", "opt-in", "To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled."),
 	}, p.evictionValues()...)
 	if p.hasProblem(status.ShutdownNotTrusted) {
 		values = append(values, offer("trustShutdownTaint", "never",
-			"vSphere taints a suspended VM like a stopped one, so status asks you to choose. With never, both need a fence. With always, their pods move without one, and a VM that resumes is a second writer."))
+			"This platform can taint a suspended or hibernated VM like a stopped one, so status asks you to choose. With never, both need a fence. With always, their pods move without one, and a VM that resumes is a second writer."))
 	}
 	if p.hasProblem(status.DeletionNotTrusted) {
 		values = append(values, offer("trustNodeDeletion", "true",

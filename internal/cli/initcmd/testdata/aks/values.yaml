@@ -4,8 +4,7 @@
 cluster:
   # One installation covers all CSI drivers, which keep their own sidecars.
   enabled: true
-  # A storage fence takes a volume from a failed node. A wrong one allows two writers, so declare each only
-  # after its test has passed.
+  # A storage fence takes a volume from a failed node. It is used only once it has passed its test.
   fences: {
     # Driver disk.csi.azure.com waits for the detach, and may take 4 minutes or more to force it.
     #   kubectl ha-sidecar fence test default --fence=detach --node=DRAINED_NODE
@@ -24,8 +23,6 @@ sidecar:
 failover:
   # ha-sidecar only reports what it would do. Change this to enforce once you agree with its status.
   mode: observe
-  # A storage fence is used only for volumes like one that has passed its test.
-  requireProof: true
   # To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled.
   #scope: opt-in
   # This platform may delete a failed Node, whose volumes then stay attached for minutes. This frees them at

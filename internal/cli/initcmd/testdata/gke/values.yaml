@@ -4,8 +4,7 @@
 cluster:
   # One installation covers all CSI drivers, which keep their own sidecars.
   enabled: true
-  # A storage fence takes a volume from a failed node. A wrong one allows two writers, so declare each only
-  # after its test has passed.
+  # A storage fence takes a volume from a failed node. It is used only once it has passed its test.
   fences: {
     # Driver pd.csi.storage.gke.io detaches a mounted disk, but may fail if Compute Engine cannot reach the
     # VM.
@@ -26,8 +25,6 @@ sidecar:
 failover:
   # ha-sidecar only reports what it would do. Change this to enforce once you agree with its status.
   mode: observe
-  # A storage fence is used only for volumes like one that has passed its test.
-  requireProof: true
   # To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled.
   #scope: opt-in
   # A disruption budget keeps pod shop/postgres-1 from being evicted. This deletes any pod that has lost its

@@ -16,8 +16,6 @@ sidecar:
 failover:
   # ha-sidecar only reports what it would do. Change this to enforce once you agree with its status.
   mode: observe
-  # A storage fence is used only for volumes like one that has passed its test.
-  requireProof: true
   # To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled.
   #scope: opt-in
   # Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 10 to 22 s then

@@ -6,8 +6,7 @@ cluster:
   enabled: true
   # The power fence switches a failed node's machine off. It needs power.yaml in this Secret.
   #power: {secretName: power}
-  # A storage fence takes a volume from a failed node. A wrong one allows two writers, so declare each only
-  # after its test has passed.
+  # A storage fence takes a volume from a failed node. It is used only once it has passed its test.
   fences: {
     # Driver csi.example.com is not known to fence, so also check in its source that a detach revokes the
     # access of an unreachable node.
@@ -32,8 +31,6 @@ sidecar:
 failover:
   # ha-sidecar only reports what it would do. Change this to enforce once you agree with its status.
   mode: observe
-  # A storage fence is used only for volumes like one that has passed its test.
-  requireProof: true
   # To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled.
   #scope: opt-in
   # A lost rack, zone or hypervisor can exceed the limit of 20%. This lets just under half of the nodes be

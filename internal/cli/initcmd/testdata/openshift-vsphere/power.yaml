@@ -1,9 +1,6 @@
 # power.yaml: how each node's machine is switched off, from kubectl ha-sidecar init.
 # ha-sidecar refuses this file while a value is empty. Keep it out of Git once it has credentials.
 
-# An entry that names the wrong machine allows two writers, so none is used before it is proven.
-requireProof: true
-
 devices:
   # This entry is for every node with such a provider ID, also one that joins later.
   # docs/setup/power/vsphere.md has the least permissions.

@@ -6,8 +6,7 @@ cluster:
   enabled: true
   # The power fence switches a failed node's machine off. It needs power.yaml in this Secret.
   #power: {secretName: power}
-  # A storage fence takes a volume from a failed node. A wrong one allows two writers, so declare each only
-  # after its test has passed.
+  # A storage fence takes a volume from a failed node. It is used only once it has passed its test.
   fences: {
     # Driver csi.vsphere.vmware.com waits for vCenter's detach of a block volume, and does nothing for a file
     # volume.
@@ -24,8 +23,6 @@ sidecar:
 failover:
   # ha-sidecar only reports what it would do. Change this to enforce once you agree with its status.
   mode: observe
-  # A storage fence is used only for volumes like one that has passed its test.
-  requireProof: true
   # To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled.
   #scope: opt-in
   # This deletes any pod that has lost its volume after 60 s, gracefully, even if its budget denies that.
@@ -33,8 +30,9 @@ failover:
   # A webhook of Strimzi or KubeVirt may deny the eviction of pod shop/kafka-0. This overrides all such
   # webhooks, and needs overridePDB.
   #overrideEvictionWebhooks: true
-  # vSphere taints a suspended VM like a stopped one, so status asks you to choose. With never, both need a
-  # fence. With always, their pods move without one, and a VM that resumes is a second writer.
+  # This platform can taint a suspended or hibernated VM like a stopped one, so status asks you to choose.
+  # With never, both need a fence. With always, their pods move without one, and a VM that resumes is a second
+  # writer.
   #trustShutdownTaint: never
   # This platform may delete a failed Node, whose volumes then stay attached for minutes. This frees them at
   # once, but allows two writers if the Node of a running machine is ever deleted.

@@ -1,9 +1,6 @@
 # power.yaml: how each node's machine is switched off, from kubectl ha-sidecar init.
 # ha-sidecar refuses this file while a value is empty. Keep it out of Git once it has credentials.
 
-# An entry that names the wrong machine allows two writers, so none is used before it is proven.
-requireProof: true
-
 devices:
   # No provider ID names these machines, so each node has an entry, and a new node needs one too. The later
   # entries inherit this one's other parameters. docs/setup/power/redfish.md has the least permissions.

@@ -6,8 +6,7 @@ cluster:
   enabled: true
   # The power fence switches a failed node's machine off. It needs power.yaml in this Secret.
   #power: {secretName: power}
-  # A storage fence takes a volume from a failed node. A wrong one allows two writers, so declare each only
-  # after its test has passed.
+  # A storage fence takes a volume from a failed node. It is used only once it has passed its test.
   fences: {
     # Ceph can block a node's addresses, through kubernetes-csi-addons.
     #   kubectl ha-sidecar fence test ceph-block --fence=network --node=DRAINED_NODE
@@ -26,8 +25,6 @@ sidecar:
 failover:
   # ha-sidecar only reports what it would do. Change this to enforce once you agree with its status.
   mode: observe
-  # A storage fence is used only for volumes like one that has passed its test.
-  requireProof: true
   # To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled.
   #scope: opt-in
   # Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 10 to 22 s then
