@@ -107,6 +107,12 @@ func (f flags) isOn(name string) bool {
 	return on
 }
 
+// requiresProof reports whether an ha-sidecar with these flags uses a fence only once it has passed its test.
+func (f flags) requiresProof() bool {
+	_, given := f["require-proof"]
+	return !given || f.isOn("require-proof")
+}
+
 // runs reports whether an ha-sidecar with these flags runs a controller.
 func (f flags) runs(c controller) bool {
 	listed := strings.Split(f.valueOr("controllers", "*"), ",")

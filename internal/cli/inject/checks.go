@@ -3,6 +3,7 @@ package inject
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -23,6 +24,24 @@ func (p *plan) checkFlags() error {
 
 	if err := p.options.checkArgs(p.flags.withoutVariables().args()); err != nil {
 		return fmt.Errorf("ha-sidecar would refuse its flags: %w; correct the flag, or leave its container in the pod with --keep", err)
+	}
+	return nil
+}
+
+// checkReclaimPolicy refuses to replace a provisioner that keeps volumes which ha-sidecar would delete. Before v5, deleting
+// a PersistentVolume ahead of its claim kept the data, and users may rely on that.
+func (p *plan) checkReclaimPolicy() error {
+	const accept = gateHonorPolicy + "=true"
+	if slices.Contains(strings.Split(p.flags["feature-gates"], ","), accept) {
+		return nil
+	}
+
+	for _, s := range p.replaced {
+		if s.controller == provisioner && s.isOlderThan("5.0") {
+			return fmt.Errorf("container %s keeps the data if a PersistentVolume is deleted before its claim, but ha-sidecar follows the reclaim policy "+
+				"and deletes it, as external-provisioner does since v5; give the volumes that must stay the policy Retain and add --arg=--feature-gates=%s, "+
+				"or leave the container in the pod with --keep=%s", s, accept, s.Name)
+		}
 	}
 	return nil
 }

@@ -12,7 +12,7 @@
 //	args.go       reads a container's command line
 //	flags.go      turns the sidecars' flags into those of ha-sidecar; gates.go does that for the feature gates
 //	container.go  joins the rest of their containers; endpoint.go adds the port and the probes
-//	checks.go     refuses flags that would crash or cannot work; warnings.go names what can break or is useless
+//	checks.go     refuses what would crash, cannot work or deletes data; warnings.go names what can break or is useless
 //	rollout.go    lets the new pods take over from the old ones, and start on a held node
 //	edit.go       makes the changes in a document; kustomize.go prints them as patches instead
 //	include.go    prints the lines for the driver's own chart instead

@@ -11,7 +11,7 @@ import (
 )
 
 // ofChartValues are the flags that the user of a driver's chart sets by values.
-var ofChartValues = []string{"failover-mode", "fence", "failover-scope", "v"}
+var ofChartValues = []string{"failover-mode", "fence", "failover-scope", "require-proof", "v"}
 
 const includeTemplate = `{{- if .Values.haSidecar.enabled }}
 {{- include "ha-sidecar.sidecar" (dict %s) | nindent 8 }}

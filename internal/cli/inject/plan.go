@@ -49,7 +49,7 @@ func makePlan(documents []*document, o *options) (p *plan, err error) {
 	if o.namespace != "" && o.namespace != p.namespace {
 		return nil, fmt.Errorf("--namespace=%s: %s is in namespace %s, so ha-sidecar and its chart belong there too", o.namespace, p.target, p.namespace)
 	}
-	steps := []func() error{p.chooseSidecars, p.chooseSocket, p.readSidecars, p.translateFlags, p.translateGates, p.replaceSidecars, p.checkFlags}
+	steps := []func() error{p.chooseSidecars, p.chooseSocket, p.readSidecars, p.translateFlags, p.translateGates, p.replaceSidecars, p.checkFlags, p.checkReclaimPolicy}
 	if p.target.hasOurs() {
 		steps = []func() error{p.updateContainer, p.checkFlags}
 	}

@@ -20,7 +20,7 @@ func TestEachSidecarKeepsItsSettings(t *testing.T) {
 		{"csi-snapshotter --extra-create-metadata; csi-provisioner", "--snapshotter-extra-create-metadata=true !--extra-create"},
 		{"csi-provisioner --feature-gates=VolumeAttributesClass=False, --feature-gates=Topology=1; csi-resizer", "--feature-gates=Topology=true,VolumeAttributesClass=false --resizer-feature-gates=VolumeAttributesClass=true"},
 		{"csi-snapshotter --enable-volume-group-snapshots=false", "--feature-gates=CSIVolumeGroupSnapshot=false"},
-		{"csi-provisioner:v4.0.1", "Topology=false"},
+		{"csi-provisioner:v4.0.1 --feature-gates=HonorPVReclaimPolicy=true", "HonorPVReclaimPolicy=true,Topology=false"},
 		{"csi-provisioner:v5.0.0-build.2", "!Topology"},
 		{"ose-csi-external-provisioner-rhel9:v4.19", "--provisioner-timeout !Topology"},
 		{"csi-provisioner --capacity-ownerref-level -1 --log_dir=/tmp", "--capacity-ownerref-level=-1 !log"},

@@ -141,9 +141,33 @@ func (p *plan) describeSteps() []string {
 	if p.whyNoFailover() != "" {
 		return steps
 	}
+	steps = append(steps, p.describeFenceSteps()...)
 	steps = append(steps, "See which pods are protected: kubectl ha-sidecar status -A")
 	if !p.enforces() {
 		steps = append(steps, "No pod is moved yet. To change that, update the chart and the driver with --mode=enforce.")
+	}
+	return steps
+}
+
+// describeFenceSteps says what the fence needs before ha-sidecar uses it.
+func (p *plan) describeFenceSteps() (steps []string) {
+	fence := p.flags.valueOr("fence", "none")
+	if fence == "none" {
+		return nil
+	}
+
+	if fence == "network" {
+		steps = append(steps, "The fence is set only for a node whose addresses the node monitor has reported, or --arg=--fence-addresses states.")
+	}
+
+	const test = "kubectl ha-sidecar fence test STORAGECLASS --node=DRAINED_NODE"
+	switch {
+	case !p.flags.requiresProof():
+		steps = append(steps, "With --require-proof=false, a fence that does not work lets two nodes write to one volume. Test it: "+test)
+	case fence == "network" && catalog.DriverNamed(p.driver).Fence == catalog.Network:
+		// For Ceph, a complete list of addresses counts as a pass.
+	default:
+		steps = append(steps, "The fence is used only once it has passed its test, unless --arg=--require-proof=false accepts the risk of two writers. Test it: "+test)
 	}
 	return steps
 }

@@ -50,9 +50,10 @@ type values struct {
 		HTTPPort    int32    `json:"httpPort,omitempty"`
 	} `json:"sidecar"`
 	Failover struct {
-		Mode  string `json:"mode"`
-		Fence string `json:"fence"`
-		Scope string `json:"scope"`
+		Mode         string `json:"mode"`
+		Fence        string `json:"fence"`
+		Scope        string `json:"scope"`
+		RequireProof bool   `json:"requireProof"`
 	} `json:"failover"`
 	Provisioner struct {
 		NodeDeployment struct {
@@ -87,6 +88,7 @@ func (p *plan) values() (v values) {
 	v.Failover.Mode = p.flags.valueOr("failover-mode", "observe")
 	v.Failover.Fence = p.flags.valueOr("fence", "none")
 	v.Failover.Scope = p.flags.valueOr("failover-scope", "all")
+	v.Failover.RequireProof = p.flags.requiresProof()
 	v.NodeMonitor = p.nodeMonitorValues()
 
 	if selector := p.target.Spec.Selector; selector != nil {

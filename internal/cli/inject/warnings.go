@@ -33,22 +33,12 @@ func (p *plan) warnOfRestarts() (lines []string) {
 	return lines
 }
 
-// warnOfOldProvisioner names the one case in which ha-sidecar deletes a volume that the old sidecar has kept.
+// warnOfOldProvisioner names the one case in which going back needs a command of its own.
 func (p *plan) warnOfOldProvisioner() (lines []string) {
 	for _, s := range p.replaced {
-		if s.controller != provisioner || !s.isOlderThan("5.0") {
-			continue
-		}
-
-		own, _ := s.gates() // translateGates has parsed them
-		if own[gateHonorPolicy] == "true" {
-			continue
-		}
-
-		lines = append(lines, fmt.Sprintf("%s keeps the data if a PersistentVolume is deleted before its claim. ha-sidecar follows the reclaim policy and deletes it, "+
-			"as external-provisioner does since v5. To keep a volume, set its policy to Retain.", s))
-		if s.isOlderThan("3.1") {
-			lines = append(lines, fmt.Sprintf("%s never removes the finalizer that ha-sidecar adds for that. If you go back, run the command in docs/sidecar/install.md#go-back.", s))
+		if s.controller == provisioner && s.isOlderThan("3.1") {
+			lines = append(lines, fmt.Sprintf("%s never removes the finalizer that ha-sidecar adds to PersistentVolumes. "+
+				"If you go back, run the command in docs/sidecar/install.md#go-back.", s))
 		}
 	}
 	return lines
@@ -79,6 +69,9 @@ func (p *plan) warnOfUselessFailover() (lines []string) {
 	}
 	if known.OwnFailover != "" {
 		lines = append(lines, fmt.Sprintf("This storage has no fence for ha-sidecar. To move the pods of a dead node, use %s.", known.OwnFailover))
+	}
+	if known.Loses != "" {
+		lines = append(lines, fmt.Sprintf("%s can lose %s.", known.OwnFailover, known.Loses))
 	}
 
 	switch fence := p.flags.valueOr("fence", "none"); {

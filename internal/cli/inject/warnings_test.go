@@ -37,16 +37,46 @@ func TestOnlyEnforceRestartsTheNodePlugin(t *testing.T) {
 	}
 }
 
-func TestOldProvisionerGetsAWarningAboutDeletedData(t *testing.T) {
-	const deletes, finalizer = "keeps the data if a PersistentVolume is deleted before its claim", "never removes the finalizer"
-	for container, want := range map[string][]string{
-		"csi-provisioner:v2.2.2": {deletes, finalizer},
-		"csi-provisioner:v4.0.1": {deletes, "!" + finalizer},
-		"csi-provisioner:v4.0.1 --feature-gates=HonorPVReclaimPolicy=true": {"!" + deletes},
-		"csi-provisioner:v5.0.0": {"!" + deletes},
-	} {
-		wantWords(t, reportOf(t, driverWith(container)), want...)
+const acceptDeletion = "--arg=--feature-gates=HonorPVReclaimPolicy=true"
+
+func TestProvisionerThatKeepsDataIsReplacedOnlyOnRequest(t *testing.T) {
+	const refusal, finalizer = "keeps the data if a PersistentVolume is deleted before its claim", "never removes the finalizer"
+	for _, image := range []string{"csi-provisioner:v2.2.2", "csi-provisioner:v3.6.0", "csi-provisioner:v4.0.1"} {
+		for _, output := range []string{"-o=values", "-o=include", "--mode=observe"} {
+			manifests, report, code := run(driverWith(image), output)
+			if code == 0 || manifests != "" {
+				t.Errorf("%s with %s is replaced", image, output)
+			}
+			wantWords(t, report, refusal, acceptDeletion, "--keep=")
+		}
 	}
+
+	wantWords(t, reportOf(t, driverWith("csi-provisioner:v2.2.2"), acceptDeletion), finalizer)
+	wantWords(t, reportOf(t, driverWith("csi-provisioner:v4.0.1"), acceptDeletion), "!"+finalizer)
+	inject(t, driverWith("csi-provisioner:v4.0.1 --feature-gates=HonorPVReclaimPolicy=true"))
+	inject(t, driverWith("csi-provisioner:v4.0.1; csi-attacher"), "--keep=provisioner")
+	inject(t, driverWith("csi-provisioner:v5.0.0"))
+}
+
+func TestRequireProofIsKeptAndReachesTheValues(t *testing.T) {
+	const risk, refusal = "lets two nodes write to one volume", "used only once it has passed its test"
+	original := fixture(t, "chart")
+	wantWords(t, inject(t, original, "--fence=detach"), "!require-proof")
+	wantWords(t, inject(t, original, "--fence=detach", "-o=values"), "requireProof: true")
+	wantWords(t, reportOf(t, original, "--fence=detach"), refusal, "!"+risk)
+
+	for arg, want := range map[string]string{"--require-proof": "true", "--require-proof=true": "true", "--require-proof=false": "false", "--require_proof=false": "false"} {
+		first := inject(t, original, "--fence=detach", "--arg="+arg)
+		wantWords(t, inject(t, first, "--mode=enforce"), "--require-proof="+want)
+		wantWords(t, inject(t, first, "-o=values"), "requireProof: "+want)
+	}
+
+	untested := inject(t, original, "--fence=detach", "--arg=--require-proof=false")
+	wantWords(t, reportOf(t, untested), risk, "!"+refusal)
+	wantWords(t, inject(t, untested, "--arg=--require-proof"), "--require-proof=true", "!--require-proof=false")
+
+	_, report, _ := run(original, "-o=include", "--arg=--require-proof=false")
+	wantWords(t, report, "takes no --require-proof")
 }
 
 func TestSecondReplicaIsAdvisedOnlyWithAnElection(t *testing.T) {

@@ -156,6 +156,7 @@ func TestWrongIncludeIsRefusedByName(t *testing.T) {
 		{includeWith(parentSettings + ` "args" (list (printf "--default-fstype=%s" .Values.missing))`), "whose value is missing"},
 		{includeWith(parentSettings + ` "args" (list (print "--default-fstype=" .Values.missing))`), "whose value is missing"},
 		{includeWith(parentSettings + ` "args" (list "--failover-mode=enforce")`), "set failover.mode instead"},
+		{includeWith(parentSettings + ` "args" (list "--require-proof=false")`), "would override the user's failover.requireProof"},
 		{`{{- include "ha-sidecar.container" . }}`, "driver.name is required"},
 		{`{{- include "ha-sidecar.objects" $ }}` + includeWith(parentSettings+parentArgs), "must come after"},
 	} {

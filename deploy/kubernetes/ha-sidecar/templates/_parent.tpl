@@ -146,6 +146,8 @@ before sidecar.extraArgs, unless the user has the same flag there. Of a repeated
 {{- $overriddenBy := printf "%s|%s" (regexQuoteMeta $flag) (regexQuoteMeta $shared) -}}
 {{- if regexMatch "%!|<nil>" $arg -}}
 {{- fail (printf "ha-sidecar.sidecar has the flag %s, whose value is missing or has another type: write it with print, and leave out a flag without a value" $arg) -}}
+{{- else if eq $flag "require-proof" -}}
+{{- fail "ha-sidecar.sidecar has the flag --require-proof, which would override the user's failover.requireProof: remove it" -}}
 {{- else if eq $flag "controllers" -}}
 {{- $controllers = concat $controllers (splitList "," $value) -}}
 {{- else if eq $flag "enable-capacity" -}}

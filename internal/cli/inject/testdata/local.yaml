@@ -19,7 +19,7 @@ spec:
       containers:
         - name: external-provisioner
           image: registry.example.com/csi-provisioner:v3.6.0
-          args: [--leader-election, --leader-election=false, --node-deployment, --feature-gates=Topology=true, --enable-capacity]
+          args: [--leader-election, --leader-election=false, --node-deployment, "--feature-gates=HonorPVReclaimPolicy=true,Topology=true", --enable-capacity]
           env: [{name: NODE_NAME, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: spec.nodeName}}}]
           securityContext: {privileged: true}
           volumeMounts: [{name: socket, mountPath: /run/csi}]
