@@ -3,6 +3,7 @@
 package chart
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
@@ -117,4 +118,41 @@ func TestNodeMonitorRunsWhereverPodsCanMove(t *testing.T) {
 		wantMonitor(t, render(t, path(t), values...), false)
 	}
 	wantMonitor(t, render(t, path(t), with("failover.mode=off", "nodeMonitor.enabled=true")...), true)
+}
+
+func TestUntestedFenceIsUsedOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]bool{"failover.mode=enforce": false, "failover.requireProof=true": false, "failover.requireProof=false": true} {
+		forEachWayIn(t, []string{value}, func(t *testing.T, objects []*unstructured.Unstructured) {
+			text, err := json.Marshal(objects)
+			must(t, err)
+
+			// inject writes the container itself.
+			hasContainer := strings.Contains(string(text), "--failover-mode=")
+			if hasContainer && strings.Contains(string(text), "--require-proof=false") != want {
+				t.Errorf("want --require-proof=false: %v", want)
+			}
+		})
+	}
+}
+
+func TestNotesNameWhatWeakensOrStopsAFailover(t *testing.T) {
+	t.Parallel()
+	notes := []string{"with failover.requireProof=false", "no right to patch pods", "addresses of a node are unknown", "fence test", "pod-security.kubernetes.io"}
+	for values, want := range map[string][]string{
+		"failover.mode=off":                                 nil,
+		"failover.fence=network":                            notes[4:],
+		"failover.fence=detach":                             notes[3:],
+		"failover.fence=network,nodeMonitor.enabled=false":  {notes[2]},
+		"failover.fence=detach,failover.requireProof=false": {notes[0], notes[4]},
+		"rbac.admissionPolicy=false":                        {notes[1], notes[4]},
+		"serviceAccount.driverPatchesPods=true":             {notes[1], notes[4]},
+	} {
+		out, err := helm(t, "install", "csi", path(t), "--dry-run=client", "--set", strings.Join(with(values), ","))
+		_, text, _ := strings.Cut(out, "\nNOTES:\n")
+		got := slices.DeleteFunc(slices.Clone(notes), func(note string) bool { return !strings.Contains(text, note) })
+		if err != nil || !slices.Equal(got, want) {
+			t.Errorf("with %s: %v; the notes have %q, want %q:\n%s", values, err, got, want, text)
+		}
+	}
 }
