@@ -42,8 +42,8 @@ failover:
   # -- How long after Ready has become Unknown a node is not fenced while its machine still answers. A healthy kubelet
   # can need that time to reconnect to the API server. 0s: no such wait.
   reconnectTimeout: 60s
-  # -- Whether the cloud's shutdown taint means that the machine is off. auto: except on vSphere, which
-  # also sets it for a suspended VM. always. never: for machines that can hibernate.
+  # -- Whether the cloud's shutdown taint means that the machine is off. auto: only on platforms that cannot
+  # hibernate, or for a pod with only the platform's own disks. always: a VM that resumes is a second writer. never.
   trustShutdownTaint: auto
   # -- Count a Node that is deleted while it is not Ready as off. Only for platforms that delete a Node
   # after its machine is gone. Never on OpenStack, which can delete a VM that still runs.
@@ -69,8 +69,8 @@ failover:
   # network, if it serves NetworkFence of csi-addons. network reads the storage's secrets: see
   # rbac.secretNamespaces.
   fence: none
-  # -- For the network fence, where the storage sees the nodes, unless kubernetes-csi-addons publishes that:
-  # [InternalIP], or entries such as node-1=10.9.0.1. See docs/setup/ceph.md.
+  # -- For the network fence, where the storage sees the nodes, unless the node monitor reports that:
+  # [InternalIP], or entries such as node-1=10.9.0.1. Without either, the fence is not set. See docs/setup/ceph.md.
   fenceAddresses: []
 
 health:
@@ -306,6 +306,9 @@ driver:
   # object shows enough capacity. Needs provisioner.capacity=true and a driver with GET_CAPACITY:
   # without the objects no pod with a new volume starts.
   storageCapacity: false
+  # -- The hook that restores the pods' tolerations after an uninstall, or an upgrade to failover.mode=off.
+  # null: Helm adds it to a release that enforces. Set true with Argo CD.
+  cleanupJob: null
 
 provisioner:
   # -- Concurrent provisions, and as many concurrent deletions.

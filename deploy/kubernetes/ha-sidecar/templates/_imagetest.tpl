@@ -6,11 +6,21 @@
 {{- $isWindows := has "windows" (list (dig "nodeSelector" "kubernetes.io/os" "" $pod.spec) (dig "os" "name" "" $pod.spec)) -}}
 {{- if and (eq (toString $pod.spec.serviceAccountName) $account) (not $isWindows) (not $pod.metadata.deletionTimestamp) -}}
 {{- range ($pod.status).conditions -}}
-{{- if and (eq .type "Ready") (eq .status "True") }}{{ $ready = append $ready (pick $pod.spec "nodeName" "nodeSelector" "tolerations") }}{{ end -}}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $ready = append $ready (pick $pod.spec "nodeName" "nodeSelector" "tolerations" "imagePullSecrets") }}{{ end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 {{- toJson $ready -}}
+{{- end -}}
+
+{{/* The nodeSelector, tolerations and imagePullSecrets of a Ready pod of the driver, as JSON. Without such a pod, they
+come from the values, with the tolerations that most drivers have. */}}
+{{- define "ha-sidecar.driverPlacement" -}}
+{{- $usual := list (dict "key" "node-role.kubernetes.io/control-plane" "operator" "Exists") (dict "key" "CriticalAddonsOnly" "operator" "Exists") -}}
+{{- $ofValues := dict "nodeSelector" .Values.nodeSelector "tolerations" (concat (.Values.tolerations | default list) $usual) -}}
+{{- $pod := include "ha-sidecar.readyPodsOfDriver" . | fromJsonArray | first | default $ofValues -}}
+{{- $selector := merge dict ($pod.nodeSelector | default dict) (dict "kubernetes.io/os" "linux") -}}
+{{- dict "nodeSelector" $selector "tolerations" ($pod.tolerations | default list) "imagePullSecrets" ($pod.imagePullSecrets | default list) | toJson -}}
 {{- end -}}
 
 {{/* "true" if a container already runs .image with all of .args. That leaves nothing to test, and the release must

@@ -52,6 +52,9 @@ read values.yaml, so only these defaults show which of them the user has set. */
 - remedy: declare a fence for each StorageClass in cluster.fences; to fence by power, set cluster.power.secretName
   defaults:
     failover.fence: none
+- remedy: set cluster.cleanupJob
+  defaults:
+    driver.cleanupJob: null
 - remedy: this release calls no driver
   defaults:
     sidecar.timeout: 15s

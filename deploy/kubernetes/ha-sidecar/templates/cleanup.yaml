@@ -1,19 +1,21 @@
 {{- /*
-Runs "ha-sidecar cleanup" once the replicas have lost their rights, and so can begin no other fence. helm template looks
-nothing up and by default renders none of this: applied as a plain manifest, the Job would run beside a leader.
+Runs "ha-sidecar cleanup" once the replicas have lost their rights, and so can begin no other fence and change no
+other toleration. helm template looks nothing up and by default renders none of this: applied as a plain manifest, the Job
+would run beside a leader.
 */}}
-{{- if and (include "ha-sidecar.cluster" .) .Values.rbac.create }}
-{{- $wanted := .Values.cluster.cleanupJob }}
-{{- if not (kindIs "bool" $wanted) }}
-{{- $used := lookup "v1" "ConfigMap" .Release.Namespace "ha-sidecar-keep-off" }}
-{{- $mayBeUsed := and (include "ha-sidecar.mayRemovePods" .) (lookup "v1" "Namespace" "" "kube-system") }}
-{{- $wanted = or $used $mayBeUsed }}
-{{- end }}
-{{- if $wanted }}
+{{- if include "ha-sidecar.cleansUp" . }}
+{{- $cluster := include "ha-sidecar.cluster" . }}
 {{- $hook := ternary "post-upgrade,post-rollback" "post-delete" (eq (include "ha-sidecar.mode" .) "off") }}
 {{- $name := printf "%s-cleanup" (include "ha-sidecar.fullname" . | trunc 55 | trimSuffix "-") }}
 {{- $role := printf "%s-cleanup" (include "ha-sidecar.sharedName" .) }}
 {{- $annotations := dict "helm.sh/hook" $hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- $restores := include "ha-sidecar.mayLimitPodPatches" . }}
+{{- if $restores }}
+# The weight has Helm create the policy before the role, and stop if it cannot.
+{{ include "ha-sidecar.tolerationPolicy" (dict "root" . "part" "cleanup" "account" $name "mayRemove" false "shared" false
+  "hook" (merge (dict "helm.sh/hook-weight" "-1") $annotations)) }}
+---
+{{- end }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -27,6 +29,10 @@ metadata:
   name: {{ $role }}
   {{- include "ha-sidecar.hookMetadata" (dict "root" . "annotations" $annotations) | nindent 2 }}
 rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list{{ if $restores }}, patch{{ end }}]
+  {{- if $cluster }}
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]
     verbs: [get, list, patch]
@@ -34,6 +40,7 @@ rules:
     resources: [configmaps]
     resourceNames: [ha-sidecar-keep-off]
     verbs: [get, delete]
+  {{- end }}
   {{- if include "ha-sidecar.openshift" . }}
   {{- include "ha-sidecar.podSCC" . | include "ha-sidecar.sccRule" | nindent 2 }}
   {{- end }}
@@ -61,18 +68,17 @@ metadata:
 spec:
   activeDeadlineSeconds: 240
   template:
-    {{- with include "ha-sidecar.userLabels" (dict "root" .) }}
     metadata:
       labels:
-        {{- nindent 8 . }}
-    {{- end }}
+        {{- /* A proxy of a service mesh would keep the Job from ending. */}}
+        {{- include "ha-sidecar.userLabels" (dict "root" . "labels" (dict "sidecar.istio.io/inject" "false")) | nindent 8 }}
     spec:
       restartPolicy: Never
       serviceAccountName: {{ $name }}
       securityContext:
         {{- include "ha-sidecar.securityContext" .Values.podSecurityContext | nindent 8 }}
-      {{- range $field := list "imagePullSecrets" "nodeSelector" "tolerations" "hostNetwork" }}
-      {{- with get $.Values $field }}
+      {{- range $field, $value := include "ha-sidecar.cleanupPlacement" . | fromJson }}
+      {{- with $value }}
       {{ $field }}: {{ toJson . }}
       {{- end }}
       {{- end }}
@@ -84,11 +90,14 @@ spec:
         - name: cleanup
           image: {{ include "ha-sidecar.image" (dict "image" .Values.sidecar.image "tag" .Chart.AppVersion "name" "sidecar.image") }}
           imagePullPolicy: {{ .Values.sidecar.image.pullPolicy }}
+          {{- if $cluster }}
           args: [cleanup, --namespace={{ .Release.Namespace }}]
+          {{- else }}
+          args: [cleanup, --driver-name={{ include "ha-sidecar.driverName" . }}]
+          {{- end }}
           resources: {{ toJson .Values.sidecar.resources }}
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
             readOnlyRootFilesystem: true
-{{- end }}
 {{- end }}

@@ -27,10 +27,9 @@ spec:
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
-      {{- $usual := list (dict "key" "node-role.kubernetes.io/control-plane" "operator" "Exists") (dict "key" "CriticalAddonsOnly" "operator" "Exists") }}
-      {{- $placement := first $driverPods | default (dict "nodeSelector" .Values.nodeSelector "tolerations" (concat (.Values.tolerations | default list) $usual)) }}
-      nodeSelector: {{ merge dict ($placement.nodeSelector | default dict) (dict "kubernetes.io/os" "linux") | toJson }}
-      tolerations: {{ $placement.tolerations | default list | toJson }}
+      {{- $placement := include "ha-sidecar.driverPlacement" . | fromJson }}
+      nodeSelector: {{ toJson $placement.nodeSelector }}
+      tolerations: {{ toJson $placement.tolerations }}
       {{- with $driverPods }}
       # The account may have pull secrets.
       serviceAccountName: {{ include "ha-sidecar.serviceAccountName" $ }}
