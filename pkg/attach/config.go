@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
@@ -99,6 +100,8 @@ type Config struct {
 	// Settled is called when Run starts. It reports whether all calls of previous leaders have ended, so
 	// that HoldOff can be skipped. Nil: unknown.
 	Settled func() bool
+	// AwaitsHold, if set, reports whether a Node may have fenced mounts although it has no hold yet. Nothing is published to it.
+	AwaitsHold func(*v1.Node) bool
 	// Released, if set, is called when Holds becomes false for a volume. It must not block.
 	Released func(volume.Handle)
 	// Order, if set, orders publishes and unpublishes with the calls of other controllers. callorder.New creates it.

@@ -191,11 +191,11 @@ func (c *Controller) liveHold(ctx context.Context, k volume.Key) (bool, error) {
 		return false, fmt.Errorf("reading Node %s: %w", k.Node, err)
 	}
 
-	h := hold.Of(node, c.cfg.DriverName)
-	if !h.Recorded {
+	held := c.mayHaveFencedMounts(node)
+	if !held && !hold.IsRecorded(node, c.cfg.DriverName) {
 		c.ledger.markUnheld(k.Node, began)
 	}
-	return h.BlocksPublish(), nil
+	return held, nil
 }
 
 // isNotFoundVA reports whether err is a NotFound for a VolumeAttachment, and not for a Secret or another object.

@@ -28,9 +28,15 @@ func (c *Controller) facts(k volume.Key) facts {
 
 	f.nodeID, _ = c.nodeID(k.Node)
 	if node, err := c.nodes.Get(k.Node); err == nil {
-		f.held = hold.Of(node, c.cfg.DriverName).BlocksPublish()
+		f.held = c.mayHaveFencedMounts(node)
 	}
 	return f
+}
+
+// mayHaveFencedMounts reports whether a publish to a node could revive an old mount, or give a volume the LUN under one.
+func (c *Controller) mayHaveFencedMounts(node *v1.Node) bool {
+	awaitsHold := c.cfg.AwaitsHold != nil && c.cfg.AwaitsHold(node)
+	return awaitsHold || hold.Of(node, c.cfg.DriverName).BlocksPublish()
 }
 
 // nodeID is the ID that the driver's node plugin gave the node.

@@ -26,6 +26,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/holdstore"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -60,6 +61,7 @@ type HAController struct {
 	strict           bool
 	hasPeers         bool
 	recordsMoves     bool
+	holdsNamespace   string
 	evictDeadline    time.Duration
 	evictGraceMax    time.Duration
 	overridePDB      bool
@@ -92,6 +94,8 @@ type HAController struct {
 
 	// taints has the recent NoExecute taints of each node, which show when Kubernetes itself evicts a pod.
 	taints taintHistories
+	// holds has the holds of the Nodes, also once those are deleted.
+	holds *holdstore.Store
 	// retainted has the nodes whose hold has just got its taint back.
 	retainted *utilcache.Expiring
 
@@ -103,8 +107,6 @@ type HAController struct {
 	holdWaits map[string]status.Wait
 	// slots bound the fences in flight, by node.
 	slots map[string]chan struct{}
-	// deleted has the Nodes that were held when they were deleted, by name.
-	deleted sync.Map
 	// evicting counts the evictions in flight.
 	evicting atomic.Int32
 }
@@ -190,6 +192,7 @@ func (hac *HAController) complete() error {
 		return err
 	}
 
+	hac.holds = hac.newHoldStore()
 	hac.metrics = newStepMetrics()
 	return hac.metrics.register(hac.registry)
 }
@@ -231,6 +234,7 @@ func (hac *HAController) Run(ctx context.Context) error {
 		return ctx.Err()
 	}
 
+	wg.Go(func() { hac.holds.Run(ctx, hac.enqueueLostHolds) })
 	for range hac.workers {
 		wg.Go(func() {
 			for node, quit := hac.queue.Get(); !quit && ctx.Err() == nil; node, quit = hac.queue.Get() {

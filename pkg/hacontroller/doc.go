@@ -20,6 +20,7 @@
 //	rule.go        applies the rule of internal/moving/move to those objects
 //	decide.go      chooses the next step of each operation
 //	hold.go        keeps new pods off the node with the taint and the record of internal/moving/hold
+//	losthold.go    restores that hold on a Node that was deleted and has registered again
 //	evict.go       evicts the pods if the node responds; the kubelet then unmounts
 //	fence.go       otherwise, or if the pods do not stop, records the plan on every VolumeAttachment,
 //	               which commits the operation, and has the Fencer revoke the node's access; a machine

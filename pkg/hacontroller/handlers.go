@@ -57,9 +57,9 @@ func (hac *HAController) onChange(before, after object) {
 		current, _ := after.(*v1.Node)
 		hac.taints.onChange(obj.Name, old, current, hac.clock.Now())
 		if after == nil {
-			hac.rememberHold(obj)
 			old = nil
 		}
+		hac.holds.Observe(obj)
 		hac.enqueueNode(old, obj)
 	}
 }
@@ -89,7 +89,7 @@ func readinessChanged(before, after *v1.Node) bool {
 // needsReconcile reports whether the node has a hold (or had one when it was deleted), the
 // out-of-service taint of an older version, or the unfence annotation.
 func (hac *HAController) needsReconcile(node *v1.Node) bool {
-	_, wasHeld := hac.deleted.Load(node.Name)
+	wasHeld := hac.holds.LostHoldOf(node) != nil
 	return wasHeld || hold.Exists(node, hac.drivers.Name()) || hasLegacyTaint(node) || hold.HasUnfence(node)
 }
 

@@ -155,34 +155,3 @@ func (hac *HAController) handleOf(ctx context.Context, name string) (volume.Hand
 	}
 	return "", err
 }
-
-// rememberHold saves the hold of a deleted Node, because the machine's mounts outlive the object.
-func (hac *HAController) rememberHold(node *v1.Node) {
-	if hold.Exists(node, hac.drivers.Name()) {
-		hac.deleted.Store(node.Name, node)
-	}
-}
-
-// restoreHold restores the hold of a Node that was deleted and has registered again.
-func (hac *HAController) restoreHold(ctx context.Context, l *live) error {
-	if l.node == nil {
-		return nil
-	}
-
-	kept, _ := hac.deleted.Load(l.node.Name)
-	before, ok := kept.(*v1.Node)
-	if !ok {
-		return nil
-	}
-
-	if patch := hold.Restore(before, l.node, hac.drivers.Name()); patch != nil {
-		updated, err := hac.patchNode(ctx, patch)
-		if err != nil {
-			return fmt.Errorf("holding node %s, which was deleted and is back: %w", l.node.Name, err)
-		}
-		l.putNode(updated, hac.drivers.Name())
-		hac.event(updated, v1.EventTypeWarning, HeldEventReason, "Pods are kept off this node again, since it was held when its Node was deleted")
-	}
-	hac.deleted.Delete(l.node.Name)
-	return nil
-}

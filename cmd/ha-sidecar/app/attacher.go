@@ -8,6 +8,7 @@ import (
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/spf13/pflag"
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
@@ -81,6 +82,7 @@ func buildAttacher(_ context.Context, d deps, c *controllers) ([]task, error) {
 		Clock: clock.RealClock{}, IsLeader: d.leader.IsLeader, Settled: d.leader.Settled,
 		Workers: calls.WorkerThreads, Timeout: calls.Timeout, HoldOff: o.attachHoldOff(),
 		RetryIntervalStart: calls.RetryIntervalStart, RetryIntervalMax: calls.RetryIntervalMax,
+		AwaitsHold: func(node *v1.Node) bool { return c.mover != nil && c.mover.AwaitsHold(node) },
 		Released: func(h volume.Handle) {
 			if c.provisioner != nil {
 				c.provisioner.controller.Released(h)
@@ -92,7 +94,14 @@ func buildAttacher(_ context.Context, d deps, c *controllers) ([]task, error) {
 	}
 
 	c.attacher = attacher
-	return []task{{name: controllerAttacher, run: attacher.Run, drain: attacher.Drain}}, nil
+	run := func(ctx context.Context) error {
+		// A Node may have lost its hold while no leader ran, and must get no volume before that is known.
+		if c.mover != nil {
+			c.mover.LoadHolds(ctx)
+		}
+		return attacher.Run(ctx)
+	}
+	return []task{{name: controllerAttacher, run: run, drain: attacher.Drain}}, nil
 }
 
 // publishCapabilities selects the capabilities that the attacher needs.

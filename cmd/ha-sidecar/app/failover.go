@@ -200,6 +200,7 @@ func buildMover(d deps, c *controllers, policy failover.Policy, failing <-chan s
 		hacontroller.WithTargets(decider),
 		hacontroller.WithStrictScope(),
 		hacontroller.WithMoveRecords(),
+		hacontroller.WithStoredHolds(d.namespace),
 		hacontroller.WithShutdownTrust(policy.TrustShutdown),
 		hacontroller.WithDestroyedMachines(c.isDestroyed),
 		hacontroller.WithRecovery(func(h volume.Handle, node string) bool {

@@ -102,6 +102,10 @@ func (d deps) neededRights(enabled []string, c *controllers) []permissions.Need 
 			permissions.Need{Purpose: "checking webhooks", Rights: permissions.Webhooks})
 	}
 
+	if c.mover != nil && d.opts.enforces() && len(c.fencesInUse()) > 0 {
+		needs = append(needs, permissions.Need{Purpose: "keeping the holds of deleted Nodes", Rights: permissions.StoredHolds(d.drivers.Name())})
+	}
+
 	moving := permissions.Need{Purpose: "moving pods", Rights: permissions.Moving, ForMoves: d.opts.enforces()}
 	switch {
 	case d.opts.enforces():

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -63,5 +64,30 @@ func TestFailedAttachIsWithdrawnBeforeTheDetach(t *testing.T) {
 		wantDeleted(t, api, time.Minute, "other")
 		fakeapi.Edit(api, "", "other", func(va *attachment) { va.Finalizers = nil })
 		wantDeleted(t, api, time.Second, "va")
+	})
+}
+
+func TestEntryOfADeletedNodeOutlastsAColdCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stored := map[string]string{"va": entry{PV: "pv", Node: "n1", Driver: "d.example.com"}.encode()}
+		api := fakeapi.New(
+			&v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv"}},
+			&v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: ConfigMap}, Data: stored},
+		)
+		factory := fakeapi.NewInformers(api)
+		f, err := New(Config{Client: api, Informers: factory, Namespace: "ns", MayBegin: func() bool { return true }})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		go func() { _ = f.Run(t.Context()) }()
+		synctest.Wait()
+		factory.Start(t.Context().Done())
+		t.Cleanup(factory.Shutdown)
+		time.Sleep(time.Minute)
+
+		if data := fakeapi.Get[v1.ConfigMap](api, "ns", ConfigMap).Data; data["va"] != stored["va"] {
+			t.Errorf("the ConfigMap has %v", data)
+		}
 	})
 }

@@ -22,6 +22,7 @@ import (
 	storageclient "k8s.io/client-go/kubernetes/typed/storage/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 	"k8s.io/utils/ptr"
 
@@ -38,7 +39,7 @@ const (
 	retryPause   = 250 * time.Millisecond
 )
 
-// Config configures a Fencer. The caller syncs the informers before Run.
+// Config configures a Fencer. The caller runs the informers.
 type Config struct {
 	// Client must refuse writes unless the process leads.
 	Client    kubernetes.Interface
@@ -58,6 +59,8 @@ type Fencer struct {
 	cached      storagelisters.VolumeAttachmentLister
 	nodes       corelisters.NodeLister
 	volumes     corelisters.PersistentVolumeLister
+	classes     storagelisters.StorageClassLister
+	synced      []cache.DoneChecker
 	// probeKey is a key of the ConfigMap that names no attachment, with which the Fencer tests the admission policy. It is
 	// new with each process, so that an API server with a stale ConfigMap fails the test.
 	probeKey string
@@ -85,9 +88,16 @@ func New(cfg Config) (*Fencer, error) {
 		cached:      storage.VolumeAttachments().Lister(),
 		nodes:       core.Nodes().Lister(),
 		volumes:     core.PersistentVolumes().Lister(),
+		classes:     storage.StorageClasses().Lister(),
 		probeKey:    fmt.Sprint(probePrefix, time.Now().Unix()),
 		trigger:     make(chan struct{}, 1),
 		changed:     make(chan struct{}),
+	}
+
+	f.synced = []cache.DoneChecker{
+		storage.VolumeAttachments().Informer().HasSyncedChecker(),
+		core.Nodes().Informer().HasSyncedChecker(),
+		core.PersistentVolumes().Informer().HasSyncedChecker(),
 	}
 
 	_, attachmentsErr := storage.VolumeAttachments().Informer().AddEventHandler(kube.OnChange(f.onAttachment))
@@ -131,6 +141,11 @@ func (f *Fencer) requestSync() {
 
 // Run keeps the ConfigMap up to date, and checks the policy, until ctx ends.
 func (f *Fencer) Run(ctx context.Context) error {
+	// With a cache that is still empty, the volume of a deleted Node would seem to be gone, and its entry would end.
+	if !cache.WaitFor(ctx, "", f.synced...) {
+		return nil
+	}
+
 	failures := 0
 	for ctx.Err() == nil {
 		pause := syncInterval

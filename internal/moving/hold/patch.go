@@ -2,6 +2,7 @@ package hold
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
@@ -109,22 +110,41 @@ func (h Hold) withoutTaint() []v1.Taint {
 	return slices.DeleteFunc(slices.Clone(h.node.Spec.Taints), isTaintOf(h.driver))
 }
 
+// NeedsRestoring reports whether a Node that has registered in the place of a deleted one lacks its hold.
+func NeedsRestoring(deleted, node *v1.Node, driver string) bool {
+	if IsRecorded(node, driver) {
+		return false
+	}
+	if !IsRecorded(deleted, driver) && IsTainted(node, driver) {
+		return false
+	}
+
+	// A node that is cut off is held even after a reboot, because only the release lifts that fence.
+	return !rebootedSince(node, Of(deleted, driver).Record) || IsCutOff(deleted, driver)
+}
+
+// Annotations returns those annotations of a Node that belong to driver's hold.
+func Annotations(node *v1.Node, driver string) map[string]string {
+	annotations := map[string]string{}
+	for _, key := range []string{volume.HoldKey(driver), CutOffKey(driver)} {
+		if value, ok := node.Annotations[key]; ok {
+			annotations[key] = value
+		}
+	}
+	return annotations
+}
+
 // Restore returns the patch that copies the hold of a deleted Node to the one that has registered in its place, or
 // nil if that needs none. An unreadable record is copied too.
 func Restore(deleted, node *v1.Node, driver string) *nodepatch.Patch {
-	if Exists(node, driver) {
-		return nil
-	}
-	// A node that is cut off is held even after a reboot, because only the release lifts that fence.
-	if rebootedSince(node, Of(deleted, driver).Record) && !IsCutOff(deleted, driver) {
+	if !NeedsRestoring(deleted, node, driver) {
 		return nil
 	}
 
 	p := nodepatch.New(node)
-	for _, key := range []string{volume.HoldKey(driver), CutOffKey(driver)} {
-		if value, ok := deleted.Annotations[key]; ok {
-			p.SetAnnotation(key, value)
-		}
+	annotations := Annotations(deleted, driver)
+	for _, key := range slices.Sorted(maps.Keys(annotations)) {
+		p.SetAnnotation(key, annotations[key])
 	}
 	p.SetTaints(WithTaint(node, driver))
 	return p

@@ -4,6 +4,8 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/holdstore"
 )
 
 // The lists leave out the rights that only some classes or flags need.
@@ -90,6 +92,14 @@ func NetworkFence(driver string) []Right {
 	return []Right{
 		{Resource: "configmaps", Verbs: "create", Namespace: OwnNamespace},
 		{Resource: "configmaps", Verbs: "get update", Namespace: OwnNamespace, Name: "ha-sidecar-fences-" + strings.ToLower(driver)},
+	}
+}
+
+// StoredHolds is what a driver's holds need in order to outlive their Nodes and the process.
+func StoredHolds(driver string) []Right {
+	return []Right{
+		{Resource: "configmaps", Verbs: "create", Namespace: OwnNamespace},
+		{Resource: "configmaps", Verbs: "get update", Namespace: OwnNamespace, Name: holdstore.ConfigMapName(driver)},
 	}
 }
 

@@ -1,0 +1,103 @@
+package model
+
+import (
+	"testing"
+	"time"
+
+	clienttesting "k8s.io/client-go/testing"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+)
+
+// This file has a Node that is deleted after a fence, and whose kubelet registers again.
+
+// delayList fails each list of a resource for a while, so that its cache syncs after the others.
+func (w *world) delayList(resource string, d time.Duration) {
+	until := time.Now().Add(d)
+	w.api.SetFault(func(a clienttesting.Action) (before, after error) {
+		if a.GetResource().Resource == resource && a.GetVerb() != "get" && time.Now().Before(until) {
+			return errCut, nil
+		}
+		return nil, nil
+	})
+}
+
+func TestHoldOutlivesItsNodeAndTheProcess(t *testing.T) {
+	killAll := func(w *world) {
+		w.kill(30 * time.Second)
+		w.delayList("persistentvolumes", 35*time.Second)
+		if w.sidecar {
+			w.besideDriver.kill()
+			w.sidecarDownUntil = time.Now().Add(30 * time.Second)
+		}
+	}
+	remove := func(w *world) { w.removeNode(w.machine("n1")) }
+	register := func(w *world) {
+		w.reconnect(w.machine("n1"))
+		w.addWorkload("db-other", "n1", blockDriver)
+	}
+
+	// The steps of one list happen in the same second.
+	type steps = []func(*world)
+	for name, sequence := range map[string][]steps{
+		"a restart after the deletion":   {{remove}, {killAll}, {register}},
+		"a deletion while no leader ran": {{killAll, remove}, {register}},
+		"all of it while no leader ran":  {{killAll, remove, register}},
+		"it registers during a restart":  {{remove}, {killAll}, {killAll, register}},
+	} {
+		for fence, s := range map[string]setup{"detach": withDetach, "unpublish": withUnpublish} {
+			t.Run(name+", "+fence, func(t *testing.T) {
+				play(t, s, func(w *world) {
+					w.cut("n1")
+					w.await("the pod runs elsewhere", 2*time.Minute, w.allRun)
+					w.run(time.Minute)
+
+					for _, together := range sequence {
+						w.do(func() {
+							for _, step := range together {
+								step(w)
+							}
+						})
+						w.run(2 * time.Minute)
+					}
+					w.await("the node is held", 0, func() bool { return hold.HasMovedPodsOff(w.nodes["n1"]) })
+
+					w.each(w.reboot, "n1")
+					w.await("the other pod runs", 3*time.Minute, w.allRun)
+				})
+			})
+		}
+	}
+}
+
+func TestNodeThatRegistersAfterARebootIsNotHeld(t *testing.T) {
+	playBothDetaches(t, func(w *world) {
+		w.cut("n1")
+		w.await("the pod runs elsewhere", 2*time.Minute, w.allRun)
+		w.each(w.removeNode, "n1")
+		w.do(func() { w.kill(time.Second) })
+		w.run(time.Minute)
+
+		w.each(w.reboot, "n1")
+		w.await("the Node is back", 2*time.Minute, func() bool { return w.nodes["n1"] != nil })
+		w.do(func() { w.addWorkload("db-other", "n1", blockDriver) })
+		w.await("the other pod runs", time.Minute, w.allRun)
+	})
+}
+
+func TestNodeGetsNoVolumeUntilItsHoldIsBack(t *testing.T) {
+	playBothDetaches(t, func(w *world) {
+		w.cut("n1")
+		w.await("the pod runs elsewhere", 2*time.Minute, w.allRun)
+		w.each(w.removeNode, "n1")
+		w.run(time.Minute)
+
+		w.do(func() {
+			w.webhook = deniesAll("nodes")
+			w.reconnect(w.machine("n1"))
+			w.addWorkload("db-other", "n1", blockDriver)
+		})
+		w.run(5 * time.Minute)
+		w.await("the other pod waits", 0, func() bool { return len(w.writersOf("db-other")) == 0 })
+	})
+}
