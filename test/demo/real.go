@@ -72,8 +72,8 @@ func showFaults(ctx context.Context, world *rig.Rig, db *postgres.Database, resu
 
 // showStatus prints what the plugin says before anything has failed.
 func showStatus(ctx context.Context, world *rig.Rig) error {
-	if _, err := world.AwaitStatus(ctx, "that the database is protected", func(s status.Status) bool {
-		return s.Protection.LostPath.Protected == 1 && s.Protection.DeadNode.Protected == 1
+	if _, err := world.AwaitStatus(ctx, "that the database would move, behind an untested fence", func(s status.Status) bool {
+		return s.Protection.LostPath.Protected == 1 && s.Protection.DeadNode.Blocked[status.FenceUnproven] == 1
 	}); err != nil {
 		return err
 	}

@@ -63,6 +63,7 @@ func run(ctx context.Context, out, scenario string, keep bool) (err error) {
 	}
 
 	result := &Result{Started: time.Now()}
+	cfg = withoutFenceTests(cfg)
 	cfg.Dir = dir
 	cfg.AuditLog = filepath.Join(dir, "audit.log")
 	// The default scene fits one screen, so it prints nothing about the start and the audit log.
@@ -107,6 +108,14 @@ func run(ctx context.Context, out, scenario string, keep bool) (err error) {
 		fmt.Printf("\nAll checks passed. The timeline is in %s.\n", filepath.Join(out, "timeline.json"))
 	}
 	return nil
+}
+
+// withoutFenceTests turns requireProof off, and says so. A real test would make each scenario longer, and the demo
+// shows no pass that it has not earned.
+func withoutFenceTests(cfg rig.Config) rig.Config {
+	fmt.Println("The demo does not test its fence first, so it turns requireProof off; leave that on in your cluster.")
+	cfg.AcceptUntested = true
+	return cfg
 }
 
 // script plays a scenario. It returns a function that prints what to try on the cluster afterwards.

@@ -13,6 +13,7 @@ import (
 // playQuickly plays the default scene in a cluster that gives a node up after 15 s.
 func playQuickly(t *testing.T, cfg rig.Config) error {
 	t.Helper()
+	cfg = withoutFenceTests(cfg)
 	cfg.Dir = rig.TempDir(t)
 	cfg.AuditLog = filepath.Join(cfg.Dir, "audit.log")
 	cfg.NodeArgs = []string{"--lease-renew-interval=2s"}

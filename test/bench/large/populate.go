@@ -22,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 	"k8s.io/client-go/rest"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/csidriver"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/process"
@@ -48,7 +49,12 @@ func (c *Cluster) populateFirstNode(ctx context.Context, snapshots world.Snapsho
 		_, err := c.Admin.StorageV1().CSIDrivers().Create(ctx, &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: c.cfg.Drivers[i]}}, create)
 		return err
 	})
-	_, errClass := c.Admin.StorageV1().StorageClasses().Create(ctx, &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "bench"}, Provisioner: Driver}, create)
+	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "bench"}, Provisioner: Driver}
+	_, errClass := c.Admin.StorageV1().StorageClasses().Create(ctx, class, create)
+	// ha-sidecar reads the results in the namespace of its Leases. A second build has those in default.
+	for _, namespace := range []string{metav1.NamespaceSystem, metav1.NamespaceDefault} {
+		errClass = errors.Join(errClass, rig.StorePass(ctx, c.Admin, namespace, class, classfence.Detach))
+	}
 	_, errSet := sets.Create(ctx, statefulSet(NodeName(0)), create)
 	if err := errors.Join(errDriver, errClass, errSet); err != nil {
 		return err

@@ -8,8 +8,11 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/test/bench/large"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/testcluster"
 )
@@ -60,6 +63,13 @@ func (b *testbed) addPrograms(ctx context.Context, currentSocket, releaseSocket 
 		kubeconfig, err := b.createAccount(ctx, p.name)
 		if err != nil {
 			return fmt.Errorf("creating a ServiceAccount in the namespace %s: %w", p.name, err)
+		}
+
+		// Without a pass the program would not fence at all, and a false alarm would not show.
+		for _, driver := range []string{rig.Driver, rig.SecondDriver, large.Driver} {
+			if err := rig.StorePass(ctx, b.cluster.Client(), p.name, &storagev1.StorageClass{Provisioner: driver}, classfence.Detach); err != nil {
+				return err
+			}
 		}
 
 		p.kubeconfig = kubeconfig

@@ -178,7 +178,8 @@ func (r *Result) measureAllDrivers(ctx context.Context, c *cluster, o options) e
 	if err := c.Admin.CoordinationV1().Leases(metav1.NamespaceSystem).Delete(ctx, leader.SanitizeName("ha-sidecar-"+large.Driver), metav1.DeleteOptions{}); err != nil {
 		return err
 	}
-	devices := []byte("devices:\n")
+	// No device here could pass power test, since none switches anything.
+	devices := []byte("requireProof: false\ndevices:\n")
 	for i := range r.Nodes {
 		devices = fmt.Appendf(devices, "- {node: %[1]s, agent: /bin/true, parameters: {plug: %[1]s}}\n", large.NodeName(i))
 	}

@@ -19,6 +19,9 @@ func StartBare(ctx context.Context, dir string, nodes int, images ...string) (*R
 // A virtual node expects a node plugin at Node.PluginSocket.
 func StartEmpty(ctx context.Context, cfg Config) (*Rig, error) {
 	cfg.Installed, cfg.Log = true, io.Discard
+	// The rig knows nothing about the caller's fences.
+	cfg.Untested = true
+
 	r := &Rig{cfg: cfg}
 	for _, step := range []step{{"the control plane", r.startCluster}, {"the storage", r.openStorage}, {"the nodes", r.startNodes}} {
 		if err := step.do(ctx); err != nil {

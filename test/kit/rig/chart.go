@@ -147,15 +147,31 @@ func (r *Rig) timerValues() []string {
 	return []string{"failover.reconnectTimeout=0s"}
 }
 
+// monitorValues leave the node monitors out beside a local sidecar, unless the test's own values enable them. The
+// virtual nodes report their volumes' health themselves, and their monitors would see each other's processes.
+func (r *Rig) monitorValues() []string {
+	if r.release.Chart != Current.Chart {
+		return nil
+	}
+	return []string{"nodeMonitor.enabled=false"}
+}
+
 func (r *Rig) applyNamespace(ctx context.Context) error {
 	return r.apply(ctx, &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"name": SidecarNamespace},
 	}}, false)
 }
 
+func (r *Rig) applyChartsAndPasses(ctx context.Context) error {
+	if err := r.applyCharts(ctx); err != nil {
+		return err
+	}
+	return r.proveVolumesWithoutClass(ctx)
+}
+
 // applyCharts applies what the chart renders for each release.
 func (r *Rig) applyCharts(ctx context.Context) (err error) {
-	driver := slices.Clone(driverValues)
+	driver := slices.Concat(driverValues, r.monitorValues(), r.proofValues())
 	if r.chart, err = renderChart(ctx, r.release.Chart, "sim", slices.Concat(driver, []string{"driver.createCSIDriver=true"}, r.timerValues(), r.cfg.Values)); err != nil {
 		return err
 	}

@@ -95,7 +95,7 @@ func (r *Rig) clusterValues() []string {
 	if r.cfg.Redfish {
 		values = append(values, "cluster.power.secretName="+powerSecret)
 	}
-	return slices.Concat(values, r.timerValues(), r.cfg.Values)
+	return slices.Concat(values, r.proofValues(), r.timerValues(), r.cfg.Values)
 }
 
 // applyClusterChart applies what the chart renders, and the optional sidecar's release for Driver.
@@ -109,7 +109,7 @@ func (r *Rig) applyClusterChart(ctx context.Context) (err error) {
 	if err := r.applyChart(ctx, r.chart); err != nil || r.cfg.Beside == nil {
 		return err
 	}
-	if r.beside, err = renderChart(ctx, r.release.Chart, "beside", slices.Concat(driverValues, r.timerValues(), r.cfg.Beside)); err != nil {
+	if r.beside, err = renderChart(ctx, r.release.Chart, "beside", slices.Concat(driverValues, r.monitorValues(), r.proofValues(), r.timerValues(), r.cfg.Beside)); err != nil {
 		return err
 	}
 	return r.applyChart(ctx, r.beside)

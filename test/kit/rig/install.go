@@ -64,7 +64,12 @@ func (r *Rig) imageArgs() (args []string, err error) {
 }
 
 // install installs the driver's chart, and waits until its pods work.
-func (r *Rig) install(ctx context.Context) error { return r.Install(ctx, r.cfg.Values) }
+func (r *Rig) install(ctx context.Context) error {
+	if err := r.proveVolumesWithoutClass(ctx); err != nil {
+		return err
+	}
+	return r.Install(ctx, r.cfg.Values)
+}
 
 // Install installs or upgrades the driver's chart with values for ha-sidecar, and waits until its pods work.
 func (r *Rig) Install(ctx context.Context, values []string, helmArgs ...string) error {
@@ -72,7 +77,7 @@ func (r *Rig) Install(ctx context.Context, values []string, helmArgs ...string) 
 	if err != nil {
 		return err
 	}
-	for _, value := range append(r.timerValues(), values...) {
+	for _, value := range slices.Concat(r.proofValues(), r.timerValues(), values) {
 		args = append(args, "--set", "ha-sidecar."+value)
 	}
 	return r.installRelease(ctx, slices.Concat([]string{"upgrade", "--install", InstalledRelease, driverChart, "--create-namespace"}, args, helmArgs))

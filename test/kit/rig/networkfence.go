@@ -19,7 +19,7 @@ const networkFenceSecret = "storage"
 // NetworkFenceParameters are those of a StorageClass whose volumes kubernetes-csi-addons can fence.
 func NetworkFenceParameters() map[string]string {
 	const prefix = "csi.storage.k8s.io/controller-expand-secret-"
-	return map[string]string{"context/" + volume.ClusterParameter: "one", prefix + "name": networkFenceSecret, prefix + "namespace": Namespace}
+	return map[string]string{"context/" + volume.ClusterParameter: storageCluster, prefix + "name": networkFenceSecret, prefix + "namespace": Namespace}
 }
 
 // CreateNetworkFenceSecret creates the Secret that NetworkFenceParameters name.
@@ -37,7 +37,7 @@ func (n *Node) PublishAddress(ctx context.Context, address string) error {
 	nodes, meta := client.Resource(fenceaddress.Nodes).Namespace(Namespace), map[string]any{"name": n.Name}
 	_, err := client.Resource(api.WithResource("networkfenceclasses")).Create(ctx, &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": api.String(), "kind": "NetworkFenceClass", "metadata": meta,
-		"spec": map[string]any{"provisioner": Driver, "parameters": map[string]any{volume.ClusterParameter: "one"}},
+		"spec": map[string]any{"provisioner": Driver, "parameters": map[string]any{volume.ClusterParameter: storageCluster}},
 	}}, metav1.CreateOptions{})
 	if err == nil {
 		_, err = nodes.Create(ctx, &unstructured.Unstructured{Object: map[string]any{

@@ -33,7 +33,7 @@ func (r *Rig) ownDriverSteps(driver OwnDriver) []step {
 		{"the driver", func(ctx context.Context) error { return driver.ServeController(ctx, r.driverSocket()) }},
 		{"the nodes", func(ctx context.Context) error { return r.startNodesWith(ctx, driver) }},
 	}
-	applyChart := r.applyCharts
+	applyChart := r.applyChartsAndPasses
 	if r.cfg.ClusterMode {
 		applyChart = r.applyClusterChart
 		steps = append(steps, step{"the upstream sidecars", func(ctx context.Context) error {

@@ -19,12 +19,18 @@ import (
 // claimSize is the number of bytes that NewClaim requests.
 const claimSize = 1 << 30
 
-// NewClass creates a StorageClass for the driver. change may be nil.
+// NewClass creates a StorageClass for the driver, with a pass for the fence that works there. change may be nil.
 func (r *Rig) NewClass(ctx context.Context, name string, change func(*storagev1.StorageClass)) (*storagev1.StorageClass, error) {
 	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: Driver}
 	if change != nil {
 		change(class)
 	}
+
+	// The pass comes first, because ha-sidecar reads the results at once when a class appears.
+	if err := r.proveWorkingFence(ctx, class); err != nil {
+		return nil, err
+	}
+
 	class, err := r.Client.StorageV1().StorageClasses().Create(ctx, class, metav1.CreateOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("creating StorageClass %s: %w", name, err)

@@ -36,7 +36,7 @@ type Device struct {
 }
 
 // startRedfish serves each node's power as the system of the same name, and writes the power file for that.
-func (r *Rig) startRedfish(context.Context) error {
+func (r *Rig) startRedfish(ctx context.Context) error {
 	if _, err := os.Stat("/usr/sbin/fence_redfish"); err != nil {
 		return fmt.Errorf("%w: run make fence-agents", err)
 	}
@@ -44,7 +44,7 @@ func (r *Rig) startRedfish(context.Context) error {
 	for _, n := range r.Nodes {
 		r.Redfish.Add(n.Name, n)
 	}
-	return r.WritePowerFile(r.Devices()...)
+	return errors.Join(r.proveOwnDevices(ctx), r.WritePowerFile(r.Devices()...))
 }
 
 // Device maps a node to a system of Rig.Redfish.
@@ -68,7 +68,12 @@ func (r *Rig) WritePowerFile(devices ...Device) error {
 	file := struct {
 		Devices        []Device `json:"devices"`
 		MaxOffsPerHour int      `json:"maxOffsPerHour,omitempty"`
-	}{devices, r.cfg.MaxOffsPerHour}
+		RequireProof   *bool    `json:"requireProof,omitempty"`
+	}{Devices: devices, MaxOffsPerHour: r.cfg.MaxOffsPerHour}
+	if r.cfg.AcceptUntested {
+		file.RequireProof = new(false)
+	}
+
 	content, err := json.MarshalIndent(file, "", "  ")
 	if err != nil {
 		return err

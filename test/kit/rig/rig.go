@@ -76,6 +76,11 @@ type Config struct {
 	Redfish bool
 	// Lax, with ClusterMode, makes unpublishing revoke access, as the detach fence needs.
 	Lax bool
+	// Untested keeps the rig from storing a pass for each fence that it knows to work. ha-sidecar then uses no fence
+	// until the test has run fence test or power test.
+	Untested bool
+	// AcceptUntested is Untested, with requireProof off in the chart and in the power file.
+	AcceptUntested bool
 	// WithoutIPMI, with ClusterMode on real nodes, gives the machines no management controllers.
 	WithoutIPMI bool
 	// VCenter makes them VMs of a simulated vCenter instead, and installs the image with the built-in agents.
@@ -245,7 +250,7 @@ func (r *Rig) steps() []step {
 	return []step{
 		{"the control plane", r.startCluster},
 		{"the driver", r.startDriver},
-		{"the chart's roles", r.applyCharts},
+		{"the chart's roles", r.applyChartsAndPasses},
 		{"the nodes", r.startNodes},
 		{"the node monitors", r.startNodeMonitors},
 		{"ha-sidecar", r.startSidecars},

@@ -66,7 +66,7 @@ func (r *Rig) startIPMI(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return r.proveOwnDevices(ctx)
 }
 
 func (r *Rig) installVendors(ctx context.Context) error {
@@ -123,7 +123,7 @@ func (r *Rig) InstallCluster(ctx context.Context, devices []Device) error {
 	} else if len(devices) > 0 {
 		args = append(args, "--set=cluster.power.image.repository=localhost/"+agentImage+",cluster.power.image.tag=dev")
 	}
-	for _, value := range r.cfg.Values {
+	for _, value := range append(r.proofValues(), r.cfg.Values...) {
 		args = append(args, "--set="+value)
 	}
 	return r.installRelease(ctx, args)

@@ -43,8 +43,6 @@ type failure struct {
 	fault postgres.Fault
 	// detach has the detach fence and --node-failure=lease in place of power devices.
 	detach bool
-	// proven has the power devices pass their test.
-	proven bool
 	// withLeader runs ha-sidecar's leader on the node that fails.
 	withLeader bool
 	// quickStatus has the kubelets check their status every 2 s. A mount waits until the status lists its volume.
@@ -76,7 +74,7 @@ func TestTimeToTheNextCommit(t *testing.T) {
 	for _, c := range []failure{
 		{name: "hung", fault: postgres.Freeze},
 		{name: "exited", fault: postgres.DeadKubelet},
-		{name: "off", fault: postgres.PowerOff, proven: true},
+		{name: "off", fault: postgres.PowerOff},
 		{name: "silent", fault: postgres.PowerOff, detach: true},
 		{name: "quick-status", fault: postgres.PowerOff, detach: true, quickStatus: true},
 		{name: "short-lease", fault: postgres.PowerOff, detach: true, quickStatus: true, lease: 16 * time.Second},
@@ -177,7 +175,7 @@ func (c failure) start(ctx context.Context, t *testing.T) (*rig.Rig, *postgres.D
 	}
 	rig.Must(t, world.InstallCluster(ctx, devices))
 	warm := time.Now().Add(warmUp)
-	if c.proven {
+	if !c.detach {
 		rig.Must(t, world.Prove(ctx, right))
 	}
 	db, err := postgres.StartWith(ctx, world, "db", rig.Require(left, right), class...)
@@ -193,7 +191,7 @@ func (c failure) measure(t *testing.T, world *rig.Rig, db *postgres.Database, ag
 	if c.withLeader {
 		rig.Must(t, world.MoveLeader(ctx, node))
 	}
-	if c.proven {
+	if !c.detach {
 		rig.Must(t, world.AwaitReadOn(ctx, node))
 	}
 	rig.Must(t, world.AwaitHeartbeat(ctx, node))
@@ -206,7 +204,7 @@ func (c failure) measure(t *testing.T, world *rig.Rig, db *postgres.Database, ag
 		timeline, err = db.DetachFenced(ctx, f)
 	} else {
 		timeline, err = db.PowerFenced(f)
-		if c.proven { // a machine that was found off is not started
+		if c.fault == postgres.PowerOff { // a machine that was found off is not started
 			rig.Must(t, db.Repair(ctx, f))
 		}
 	}

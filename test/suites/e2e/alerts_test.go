@@ -208,9 +208,7 @@ func (w *world) startProtected(ctx context.Context, t *testing.T, names ...strin
 func (w *world) newProtected(ctx context.Context, t *testing.T, name, node string) *database {
 	t.Helper()
 
-	db := w.newClaim(ctx, t, name)
-	rig.Must(t, w.ProveFenceOf(ctx, db.pv, classfence.Detach))
-	return db.runOn(ctx, node)
+	return w.newClaim(ctx, t, name).runOn(ctx, node)
 }
 
 // onEveryPath breaks or repairs the path from each node to each database's volume.

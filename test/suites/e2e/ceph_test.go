@@ -103,7 +103,7 @@ func TestOnlyPodOfANodeMovesBehindTheFencesOfTwoSidecars(t *testing.T) {
 	t.Parallel()
 	w := nodesWorld(t, func(cfg *rig.Config) {
 		cfg.Nodes, cfg.Replicas, cfg.TwoDrivers, cfg.DriverArgs = 2, 1, true, []string{"--network-fence"}
-		cfg.Values = slices.Concat(cfg.Values, longLeases, []string{"failover.fence=network", "failover.maxFailingNodes=100%"})
+		cfg.Values = slices.Concat(cfg.Values, longLeases, []string{"failover.fence=network", "failover.fenceAddresses={InternalIP}", "failover.maxFailingNodes=100%"})
 		cfg.Beside = cfg.Values
 	})
 	ctx := rig.Context(t, 3*testTimeout)

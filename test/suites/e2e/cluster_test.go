@@ -20,13 +20,15 @@ import (
 func TestOneHelmInstallCoversAllDrivers(t *testing.T) {
 	t.Parallel()
 	w := powerWorld(t, func(cfg *rig.Config) {
-		cfg.ByHelm = true
+		cfg.ByHelm, cfg.Untested = true, true
 		cfg.Values = append(cfg.Values, rig.ReplicasAvoid("node-1", "node-2")...)
 	})
 	t.Run("a pod leaves a node that lost its path", func(t *testing.T) {
 		ctx := testContext(t)
 		db := w.startOnShare(ctx, t, "lost-path", "node-2")
-		w.MustFind(ctx, t, unproven).Want(t, 3, "ha-sidecar cluster", "were lost: 1 of 1", "hung: 0 of 1")
+		w.MustFind(ctx, t, untestedDevices).Want(t, 3, "ha-sidecar cluster", "were lost: 1 of 1", "hung: 0 of 1")
+		rig.Must(t, w.ProveDevices(ctx, w.Devices()...))
+		w.MustFind(ctx, t, nil).Want(t, 0, "were lost: 1 of 1", "hung: 1 of 1")
 		db.leaveLostPath(ctx)
 		db.awaitPastMove(ctx, status.LostPath, status.Eviction, "node-2")
 	})

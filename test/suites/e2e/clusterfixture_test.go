@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
@@ -106,7 +107,8 @@ func (w *world) awaitClean(ctx context.Context, t *testing.T, name string) {
 
 func hasOurAnnotation(node *v1.Node) bool {
 	for key := range node.Annotations {
-		if strings.Contains(key, "ha-sidecar.io/") {
+		// A healthy node has this one for as long as its power device has a pass.
+		if strings.Contains(key, "ha-sidecar.io/") && key != powerfence.AnnotationReadOn {
 			return true
 		}
 	}

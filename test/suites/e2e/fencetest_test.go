@@ -26,7 +26,7 @@ import (
 func TestFenceTestDecidesWhetherAFenceIsTrusted(t *testing.T) {
 	t.Parallel()
 	w := ownWorld(t, rig.Config{
-		Nodes: 3, Replicas: 1, ClusterMode: true, ByHelm: true, Lax: true,
+		Nodes: 3, Replicas: 1, ClusterMode: true, ByHelm: true, Lax: true, Untested: true,
 		Health: "none", FeatureGates: "CSIVolumeHealth=false",
 		Values: slices.Concat(quickValues, longLeases, rig.ReplicasAvoid("node-1", "node-2"), []string{"failover.mode=enforce", "cluster.fences." + rig.Class + "=detach"}),
 	})
@@ -70,7 +70,7 @@ func TestFenceTestDecidesWhetherAFenceIsTrusted(t *testing.T) {
 	w.wantNothingOfFenceTest(ctx, t)
 	w.signalFenceTest(ctx, t, os.Kill)
 	fenceTest(0, "Cleaning up", "--cleanup")
-	awaitFindings(string(status.DeadNode)+":FenceUnproven", status.FenceUnproven)
+	awaitFindings(string(status.DeadNode)+":FenceNotTrusted", status.FenceUnproven)
 
 	t.Log("A driver that fences passes.")
 	fenceTest(0, "PASSED", rig.Class, "--node=node-2")

@@ -10,7 +10,7 @@ import (
 )
 
 func TestFenceTestPassesWhenWritesHang(t *testing.T) {
-	ctx, w := storageWorld(t, map[string]string{state.FencedMountParameter: state.Hangs}, asCluster(classfence.Detach), byHelm)
+	ctx, w := storageWorld(t, map[string]string{state.FencedMountParameter: state.Hangs}, asCluster(classfence.Detach), byHelm, untested)
 	next := w.newClaim(ctx, t, "next")
 	w.fenceTest(ctx, t, "node-1", "--timeout=100s").Want(t, 1, "PASSED", "--cleanup")
 

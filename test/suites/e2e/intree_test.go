@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/csi-translation-lib/plugins"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/process"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
@@ -60,6 +61,7 @@ func (w *world) startMigratedDriver(ctx context.Context, t *testing.T) {
 	}})
 	rig.Must(t, err)
 	t.Cleanup(driver.Kill)
+	rig.Must(t, rig.StorePass(ctx, w.Client, rig.SidecarNamespace, &storagev1.StorageClass{Provisioner: migratedDriver}, classfence.Detach))
 	sidecar, err := w.StartBeside(ctx, "--csi-address="+socket)
 	rig.Must(t, err)
 	t.Cleanup(func() { rig.Check(t, sidecar.Stop()) })

@@ -29,7 +29,7 @@ func networkWorld(t *testing.T, driverArgs ...string) *world {
 	w := ownWorld(t, rig.Config{
 		Nodes: 2, Replicas: 1, DriverArgs: driverArgs,
 		Values: append([]string{"failover.mode=enforce", "failover.fence=network", "failover.maxFailingNodes=100%",
-			"rbac.secretNamespaces={" + rig.SidecarNamespace + "}"}, quickValues...),
+			"failover.fenceAddresses={InternalIP}", "rbac.secretNamespaces={" + rig.SidecarNamespace + "}"}, quickValues...),
 		SidecarArgs: append([]string{"--lease-grace=3s"}, quickArgs...),
 		ClusterArgs: []string{"kube-controller-manager=--node-monitor-grace-period=8s", "kube-controller-manager=--node-monitor-period=1s"},
 	})
@@ -97,7 +97,6 @@ func (w *world) networkFenceIsLifted(t *testing.T) {
 	if !held(w.Node(node.Name)) || w.Node(node.Name).Annotations[volume.NetworkFenceKey(rig.Driver)] == "" {
 		t.Errorf("annotations of %s: %v", node.Name, w.Node(node.Name).Annotations)
 	}
-	db.await(ctx, "the assumed address is reported", func() bool { return w.HasEvent(node.Name, "FenceAddressesAssumed", "/32") })
 	w.reboot(ctx, t, node.Name)
 	db.await(ctx, node.Name+" may have volumes again", func() bool { return !held(w.Node(node.Name)) })
 	var released time.Time // its taint was still there in the change before

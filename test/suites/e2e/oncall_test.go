@@ -52,7 +52,6 @@ func onCallWithoutFence(t *testing.T) {
 func onCallWithStuckAttacher(t *testing.T) {
 	ctx, w := storageWorld(t, nil, asCluster(classfence.Detach), forOnCall)
 	user := onCall{w.newClaim(ctx, t, "db").runOn(ctx, "node-1")}
-	rig.Must(t, w.ProveFenceOf(ctx, user.pv, classfence.Detach))
 	rig.Must(t, w.StopUpstream())
 	rig.Must(t, w.NodeNamed("node-1").SwitchOff(ctx))
 	user.awaitPage(ctx, "DetachPending", "stuck-attacher")
@@ -85,7 +84,6 @@ func onCallWithBudget(t *testing.T) {
 func onCallWithPausedNode(t *testing.T) {
 	ctx, w := storageWorld(t, nil, asCluster(classfence.Detach), forOnCall)
 	user := onCall{w.newClaim(ctx, t, "db").runOn(ctx, "node-1")}
-	rig.Must(t, w.ProveFenceOf(ctx, user.pv, classfence.Detach))
 	user.run(ctx, "kubectl annotate node node-1 ha-sidecar.io/paused=firmware")
 	rig.Must(t, w.NodeNamed("node-1").SwitchOff(ctx))
 

@@ -16,7 +16,7 @@ import (
 // KubeVirt keeps a hot-plugged disk in a second pod, which the VM's pod owns. Kubernetes deletes that pod with its
 // owner, and attaches a ReadWriteMany disk to any number of nodes.
 func TestHotPluggedDiskIsFencedWithThePodThatOwnsIt(t *testing.T) {
-	ctx, w := storageWorld(t, nil, asCluster(classfence.Detach), byHelm, withValues("failover.scope=opt-in"))
+	ctx, w := storageWorld(t, nil, asCluster(classfence.Detach), byHelm, untested, withValues("failover.scope=opt-in"))
 	root, disk := w.newClaim(ctx, t, "root", v1.ReadWriteMany), w.newClaim(ctx, t, "plugged", v1.ReadWriteMany)
 	w.fenceTest(ctx, t, "node-2").Want(t, 0, "PASSED")
 	vm := root.runOn(ctx, "node-1", func(p *v1.PodTemplateSpec) { p.Annotations[volume.ScopeKey] = "enabled" })

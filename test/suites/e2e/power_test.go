@@ -16,9 +16,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
+// The user has turned requireProof off, and tests the devices only at the end. So a wrong entry is used too.
 func TestPowerFence(t *testing.T) {
 	t.Parallel()
-	w := powerWorld(t)
+	w := powerWorld(t, func(cfg *rig.Config) { cfg.AcceptUntested = true })
 	t.Run("a hung node is switched off, and comes back", w.hungNodeIsSwitchedOff)
 	t.Run("a wrong mapping stops all fencing until the ConfigMap is deleted", w.wrongMappingStopsFencing)
 	t.Run("the password is nowhere to be read", w.passwordIsKept)

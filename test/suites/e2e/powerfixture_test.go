@@ -17,8 +17,11 @@ import (
 
 const powerRecord = "ha-sidecar.io/power-fence"
 
-// unproven are the findings of status before any power test.
-var unproven = []string{"PowerUnproven", "DeadNode:PowerUnproven"}
+// These are the findings of status before any power test: by default, and with requireProof off.
+var (
+	untestedDevices = []string{"PowerUnproven", "DeadNode:NoPowerFence"}
+	unproven        = []string{"PowerUnproven", "DeadNode:PowerUnproven"}
+)
 
 // powerWorld is a clusterWorld whose nodes fence_redfish can switch. It checks the order of the steps of every fence.
 func powerWorld(t *testing.T, changes ...func(*rig.Config)) *world {

@@ -68,7 +68,7 @@ func fenceDuringAttach(t *testing.T, delay simctl.Fault) {
 }
 
 func TestFenceTestDoesNotReachTheNextVolumeOfItsNode(t *testing.T) {
-	ctx, w := storageWorld(t, reusesLUNs, asCluster(classfence.Detach), byHelm)
+	ctx, w := storageWorld(t, reusesLUNs, asCluster(classfence.Detach), byHelm, untested)
 	next := w.newClaim(ctx, t, "next")
 	// The test's writer goes on behind its fence for as long as the driver withholds the reply.
 	fault := inject(ctx, t, w.Driver, simctl.Fault{Method: unpublish, Effect: true, Hang: true})

@@ -17,7 +17,7 @@ import (
 var disksAndShares = map[string]string{state.ReadWriteManyParameter: state.Share}
 
 func TestPassOnADiskDoesNotCoverTheSharesOfItsClass(t *testing.T) {
-	ctx, w := storageWorld(t, disksAndShares, asCluster(classfence.Detach), byHelm)
+	ctx, w := storageWorld(t, disksAndShares, asCluster(classfence.Detach), byHelm, untested)
 	w.fenceTest(ctx, t, "node-2").Want(t, 0, "PASSED")
 	w.wantOnlyTheDiskToMove(ctx, t)
 

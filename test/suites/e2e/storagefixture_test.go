@@ -58,6 +58,9 @@ func byHelm(cfg *rig.Config) {
 	cfg.ByHelm, cfg.Values = true, append(cfg.Values, rig.ReplicasAvoid("node-1", "node-2")...)
 }
 
+// untested leaves it to the test to get a pass for its fence.
+func untested(cfg *rig.Config) { cfg.Untested = true }
+
 func withValues(values ...string) func(*rig.Config) {
 	return func(cfg *rig.Config) { cfg.Values = append(cfg.Values, values...) }
 }

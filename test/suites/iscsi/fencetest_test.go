@@ -66,7 +66,7 @@ func TestFenceTestDamagesNoOtherVolume(t *testing.T) {
 func startFenceTest(ctx context.Context, t *testing.T, model san.Model) (w *world, scratch san.Disk, verdict <-chan rig.Screen) {
 	t.Helper()
 	cfg := clusterMode()
-	cfg.ByHelm = true
+	cfg.ByHelm, cfg.Untested = true, true
 	w = startWorld(ctx, t, model, cfg)
 	_, err := w.AwaitLeaderPod(ctx)
 	rig.Must(t, err)

@@ -37,7 +37,7 @@ type world struct {
 }
 
 func clusterMode() rig.Config {
-	return rig.Config{ClusterMode: true, Values: []string{"cluster.fences." + rig.Class + "=detach"}}
+	return rig.Config{ClusterMode: true, Lax: true, Values: []string{"cluster.fences." + rig.Class + "=detach"}}
 }
 
 func startWorld(ctx context.Context, t *testing.T, model san.Model, cfg rig.Config) *world {

@@ -58,6 +58,7 @@ func startFenceWorld(t *testing.T, kind fenceKind) *fenceWorld {
 		Values: []string{
 			"failover.mode=enforce", "failover.maxFailingNodes=100%", "failover.holdOff=1s", "health.confirmAfter=1s", "nodeMonitor.enabled=false",
 			"leaderElection.leaseDuration=60s", "leaderElection.renewDeadline=50s", "cluster.fences.fenced=" + kind.name,
+			"failover.fenceAddresses={InternalIP}",
 		},
 		SidecarArgs: []string{"--lease-grace=3s", "--suspect-for=2s", "--workload-free-moves=1000"},
 		NodeArgs:    []string{"--lease-renew-interval=1s", "--lease-duration=16s"},

@@ -22,7 +22,7 @@ var misspeltDevice = rig.Device{Node: "node-3", Agent: "fence_ipmilan", Paramete
 // Both drivers are installed as their vendors ship them, and neither has a fence. The workloads run before
 // ha-sidecar is installed, and the same two go through all faults.
 func TestOneInstallProtectsTheVolumesOfAnyDriver(t *testing.T) {
-	c := startCluster(t, rig.Config{ClusterMode: true, TwoDrivers: true, Images: []string{postgres.Image}})
+	c := startCluster(t, rig.Config{ClusterMode: true, TwoDrivers: true, Untested: true, Images: []string{postgres.Image}})
 	// The load runs through all five steps.
 	db, err := postgres.Start(rig.Context(t, 5*timeout), c.Rig, "db", home)
 	c.must(err)
@@ -33,6 +33,8 @@ func TestOneInstallProtectsTheVolumesOfAnyDriver(t *testing.T) {
 	c.must(c.InstallCluster(c.ctx, append(c.IPMIDevices(), misspeltDevice)))
 	c.awaitEvent("node-3", "PowerDeviceUnreachable", "pasword=")
 	c.wantStatusOfTheVendorsCluster()
+	c.must(c.ProveDevices(c.ctx, c.IPMIDevices()...))
+	c.must(c.AwaitReadOn(c.ctx, home))
 
 	for _, fault := range []postgres.Fault{postgres.LostPath, postgres.Freeze, postgres.Partition} {
 		if !t.Run(string(fault), func(t *testing.T) {

@@ -128,8 +128,9 @@ func uninstall(c cluster) {
 	c.kubectl("-n", rig.SidecarNamespace, "delete", "lease", "ha-sidecar-"+name, name, "external-attacher-leader-"+name, "external-health-monitor-leader-"+name)
 	c.kubectl("-n", rig.SidecarNamespace, "delete", "configmap", "-l", "ha-sidecar.io/journal=ha-sidecar-journal-"+name)
 	c.kubectl("annotate", "csinodes", "--all", "nodereport.ha-sidecar.io/"+rig.Driver+"-")
+	// The results of fence test stay for the next installation.
 	left := strings.Fields(c.kubectl("-n", rig.SidecarNamespace, "get", "-o=name", "all,leases,configmaps,secrets,serviceaccounts,poddisruptionbudgets"))
-	if want := []string{"configmap/kube-root-ca.crt", "serviceaccount/default"}; !slices.Equal(left, want) {
+	if want := []string{"configmap/ha-sidecar-fence-proofs", "configmap/kube-root-ca.crt", "serviceaccount/default"}; !slices.Equal(left, want) {
 		c.t.Errorf("the namespace has %v, want %v", left, want)
 	}
 	const elsewhere = "roles,rolebindings,clusterroles,clusterrolebindings,csidrivers,csinodes,validatingadmissionpolicies,validatingadmissionpolicybindings"

@@ -16,9 +16,10 @@ import (
 )
 
 // The entries of home and spare are swapped. The user tests only spare, ignores the failure and enforces.
+// Even with requireProof off, the untested entry of home is then not used.
 func TestFailedPowerTestKeepsSwappedMachinesOn(t *testing.T) {
 	c := startCluster(t, rig.Config{
-		ClusterMode: true, Replicas: 1, Images: []string{postgres.Image}, Values: append(rig.ReplicasAvoid(home, spare), "failover.mode=observe"),
+		ClusterMode: true, AcceptUntested: true, Replicas: 1, Images: []string{postgres.Image}, Values: append(rig.ReplicasAvoid(home, spare), "failover.mode=observe"),
 	})
 	devices := c.IPMIDevices()
 	devices[0].Node, devices[1].Node = spare, home

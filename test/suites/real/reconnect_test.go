@@ -26,6 +26,7 @@ func TestPostgreSQLKeepsRunningWhileItsKubeletReconnects(t *testing.T) {
 	device, err := c.DeviceOfAll(c.ctx)
 	c.must(err)
 	c.must(c.InstallCluster(c.ctx, []rig.Device{device}))
+	c.must(c.Prove(c.ctx, spare))
 	db, err := postgres.StartWith(rig.Context(t, 3*timeout), c.Rig, "db", rig.Require(home, spare), rig.DeclareDetach)
 	c.must(err)
 	defer db.Stop()

@@ -25,7 +25,7 @@ func statusOfOneReplica(c cluster) {
 
 // The vendors' node plugins tolerate no hold, one power device is misspelt, and none is tested.
 func (c cluster) wantStatusOfTheVendorsCluster() {
-	viewer := c.grantStatusStepByStep([]string{"HoldNotTolerated", "PowerDeviceUnreachable", "PowerUnproven", "DeadNode:PowerUnproven"})
+	viewer := c.grantStatusStepByStep([]string{"HoldNotTolerated", "PowerDeviceUnreachable", "PowerUnproven", "DeadNode:NoPowerFence"})
 	c.status(viewer).Want(c.t, 3, "ha-sidecar cluster", "If the volume were lost: 2 of 2", "If the machine hung: 0 of 2",
 		"DaemonSet kube-system/driver-node", "DaemonSet kube-system/second-node", "add the toleration {key: fenced.ha-sidecar.io/cluster",
 		"did not answer at the last check: node-3")

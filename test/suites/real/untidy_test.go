@@ -30,6 +30,7 @@ func TestPostgreSQLLeavesAnUntidyNodeOnce(t *testing.T) {
 	for _, device := range devices {
 		device.Parameters["ip"] = rig.BMCName
 	}
+	c.must(c.ProveDevices(ctx, devices...))
 	c.must(c.InstallCluster(ctx, devices))
 	c.must(c.MoveLeader(ctx, rig.UntidyNode))
 	db := c.startPostgres("db")
