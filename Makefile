@@ -86,7 +86,7 @@ $(BIN)/ha-sidecar-agent: $(filter agents/% internal/fence/agentspec/%,$(GOSRC)) 
 $(BIN)/apidiff: tools/go.mod tools/apidiff/main.go
 	@cd tools && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -o ../$@ ./apidiff
 
-RELEASED := $(foreach commit,$(file <test/suites/compat/released),$(BIN)/released/$(commit)/ha-sidecar)
+RELEASED := $(foreach commit,$(file <test/suites/compat/formats) $(file <test/suites/compat/released),$(BIN)/released/$(commit)/ha-sidecar)
 $(RELEASED): $(BIN)/released/%/ha-sidecar: hack/released.sh
 	@GO=$(GO) ./hack/released.sh $*
 
@@ -267,7 +267,7 @@ compat-api: $(BIN)/apidiff $(BIN)/gotestsum ## Compare the exported API with tha
 	CGO_ENABLED=0 GOGC=400 $(call report,$@,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -timeout 30m -run '^TestExportedAPIStays$$' ./test/suites/compat
 
 .PHONY: compat
-compat: $(RIG) $(UPSTREAM) $(ADDONS) $(BIN)/csi-resizer $(BIN)/snapshot-controller $(RELEASED) $(BIN)/apidiff fence-agents ## Upgrade from each release under load, roll back, and compare API, flags and chart (root, /dev/fuse)
+compat: $(RIG) $(UPSTREAM) $(ADDONS) $(BIN)/csi-resizer $(BIN)/snapshot-controller $(RELEASED) $(BIN)/apidiff fence-agents ## Upgrade from each release under load, roll back, compare API, flags and chart, and open what older commits have stored (root, /dev/fuse)
 	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 $(ONE_PER_CORE) -timeout 2h ./test/suites/compat -all
 
 .PHONY: test-lifecycle
@@ -335,7 +335,7 @@ bench-nodes: $(RIG) $(BIN)/csi-attacher $(BIN)/benchfailover ## Measure failover
 bench-placements: $(RIG) $(BIN)/benchfailover ## Measure failovers off one of three nodes that takes a replica or its connection with it, 45 min (root, /dev/fuse); ARGS="--placement-runs=1 --placement-parallel=2" is shorter
 	@$(BIN)/benchfailover --out bench-out/placements --failovers=0 --volumes=0 --placement-runs=3 $(ARGS)
 
-# The last release that has client-go's timers for a dead connection, and whose standby observes nothing.
+# The last commit that has client-go's timers for a dead connection, and whose standby observes nothing.
 ORDINARY_RELEASE := $(filter $(BIN)/released/f4d77c78%,$(RELEASED))
 .PHONY: bench-ordinary
 bench-ordinary: kubernetes $(RIG_PROGRAMS) $(ORDINARY_RELEASE) $(BIN)/benchordinary ## Measure lost leases and CPU beside a release: with a distant or stalling API server, a CPU limit and 1,000 nodes, 12 min (root, /dev/fuse, cgroups); PHASES=stalls,large-delay-quota runs a part

@@ -20,7 +20,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/simctl"
 )
 
-// firstWithClassFences is the index of the first release whose `ha-sidecar cluster` fences at the storage.
+// firstWithClassFences is the index of the first commit whose `ha-sidecar cluster` fences at the storage.
 const firstWithClassFences = 3
 
 // classFenced is a database on node-1, whose StorageClass declares a fence.
@@ -31,12 +31,15 @@ type classFenced struct {
 
 const fencedClaim = "data"
 
-func startClassFenced(t *testing.T, last release, kind classfence.Kind, parameters map[string]string) (context.Context, classFenced) {
+func startClassFenced(t *testing.T, last release, kind classfence.Kind, parameters map[string]string, changes ...func(*rig.Config)) (context.Context, classFenced) {
 	t.Helper()
 	fx := start(t, last, func(cfg *rig.Config) {
 		asCluster(cfg)
 		cfg.Lax = kind == classfence.Detach
 		cfg.Values = append(cfg.Values, "cluster.fences."+rig.Class+"="+string(kind), "failover.fenceAddresses={InternalIP}")
+		for _, change := range changes {
+			change(cfg)
+		}
 	})
 	ctx := rig.Context(t, changeTimeout)
 	fx.must(fx.StartUpstream(ctx, "csi-provisioner"))
@@ -81,11 +84,13 @@ func (c classFenced) denies(ctx context.Context, va *storagev1.VolumeAttachment)
 	return err != nil && strings.Contains(err.Error(), "["+detachfence.ConfigMap+"]")
 }
 
-// inBothDirections runs a test as an upgrade and as a rollback.
+// inBothDirections runs a test as an upgrade and, with a release, as a rollback.
 func inBothDirections(t *testing.T, test func(t *testing.T, first release, next rig.Release)) {
-	forEachRelease(t, firstWithClassFences, func(t *testing.T, last release) {
+	forEachFormat(t, firstWithClassFences, func(t *testing.T, last release) {
 		t.Run("upgrade", func(t *testing.T) { test(t, last, rig.Current) })
-		t.Run("rollback", func(t *testing.T) { test(t, release{Release: rig.Current}, last.Release) })
+		if last.isReleased {
+			t.Run("rollback", func(t *testing.T) { test(t, release{Release: rig.Current}, last.Release) })
+		}
 	})
 }
 
@@ -132,7 +137,7 @@ func TestEachFinishesTheNetworkFenceObjectOfTheOther(t *testing.T) {
 }
 
 func TestKeepOffEntryOfAReleaseLastsUntilTheReboot(t *testing.T) {
-	forEachRelease(t, firstWithClassFences, func(t *testing.T, last release) {
+	forEachFormat(t, firstWithClassFences, func(t *testing.T, last release) {
 		ctx, c := startClassFenced(t, last, classfence.Detach, nil)
 		pv, node := c.VolumeOf(fencedClaim).Name, c.Nodes[0]
 		fenced, other := rig.VolumeAttachment(c.Attachment(pv, node.Name).Name, pv, node.Name), rig.VolumeAttachment("other", "other", node.Name)

@@ -24,6 +24,8 @@ const (
 	storedResult = `{"version":1,"outcome":%q,"reason":"as tested","class":"` + rig.Class + `","node":"node-2","time":"2026-01-01T00:00:00Z"}`
 )
 
+func untested(cfg *rig.Config) { cfg.Untested = true }
+
 // storeResult waits until the release has the findings, which shows that the result is in its format.
 func (c classFenced) storeResult(ctx context.Context, outcome string, findings ...string) {
 	c.t.Helper()
@@ -38,10 +40,10 @@ func (c classFenced) storeResult(ctx context.Context, outcome string, findings .
 }
 
 func TestPassOfAReleaseCountsAsProof(t *testing.T) {
-	forEachRelease(t, firstWithClassFences, func(t *testing.T, last release) {
-		ctx, c := startClassFenced(t, last, classfence.Detach, nil)
+	forEachFormat(t, firstWithClassFences, func(t *testing.T, last release) {
+		ctx, c := startClassFenced(t, last, classfence.Detach, nil, untested)
 		c.storeResult(ctx, "Passed")
-		c.takeOver(ctx, rig.Current, "--require-proof")
+		c.takeOver(ctx, rig.Current)
 		c.must(c.Nodes[0].Partition(ctx))
 		c.awaitMoved(ctx, fencedClaim, c.old)
 		c.awaitOneWriter(ctx)
@@ -49,8 +51,8 @@ func TestPassOfAReleaseCountsAsProof(t *testing.T) {
 }
 
 func TestFailureOfAReleaseOutlastsAnEditOfItsClass(t *testing.T) {
-	forEachRelease(t, firstWithClassFences, func(t *testing.T, last release) {
-		ctx, c := startClassFenced(t, last, classfence.Detach, nil)
+	forEachFormat(t, firstWithClassFences, func(t *testing.T, last release) {
+		ctx, c := startClassFenced(t, last, classfence.Detach, nil, untested)
 		c.storeResult(ctx, "Failed", status.FenceTestFailed)
 		c.takeOver(ctx, rig.Current)
 		_, err := c.Client.StorageV1().StorageClasses().Patch(ctx, rig.Class, types.MergePatchType, []byte(`{"mountOptions":["noatime"]}`), metav1.PatchOptions{})

@@ -1,8 +1,13 @@
 //go:build integration
 
-// Package compat tests this version against each release, whose commits are in the file "released".
-// Either must resume the other's interrupted work, and no exported name, flag, chart value, event or
-// metric may disappear.
+// Package compat tests two promises.
+//
+// What follows the user docs of a release keeps working, except for the changelog's upgrade steps. The file "released"
+// has the releases' commits. This version and each of them must resume the other's interrupted work, and no exported
+// name, flag, chart value, event or metric may disappear.
+//
+// Stored data opens whole in every later release. The file "formats" has the older commits whose data counts too. Their
+// programs run here only to store it. Nothing is promised to them, to their flags or to their charts.
 package compat
 
 import (
@@ -10,6 +15,7 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -27,24 +33,46 @@ type release struct {
 	commit string
 	// source is relative to the repository's root.
 	source string
-	// index is the position in the file "released".
+	// index is the position in the file "formats", which the file "released" continues.
 	index int
+	// isReleased is false for a commit of which only the stored data counts.
+	isReleased bool
 }
 
-// forEachRelease runs a parallel subtest for each release, from the one with the given index on.
-func forEachRelease(t *testing.T, first int, test func(*testing.T, release)) {
+// successors returns the versions that take over from r in turn: this one, and then a release again, as in a rollback.
+func (r release) successors() []rig.Release {
+	if r.isReleased {
+		return []rig.Release{rig.Current, r.Release}
+	}
+	return []rig.Release{rig.Current}
+}
+
+// forEachRelease runs a parallel subtest for each release.
+func forEachRelease(t *testing.T, test func(*testing.T, release)) {
+	forEachFormat(t, len(readCommits(t, "formats")), test)
+}
+
+// forEachFormat runs a parallel subtest for each commit whose stored data counts, from the one with the given index on.
+func forEachFormat(t *testing.T, first int, test func(*testing.T, release)) {
 	t.Parallel()
-	commits, err := os.ReadFile("released")
-	rig.Must(t, err)
-	for i, commit := range strings.Fields(string(commits))[first:] {
+	older := readCommits(t, "formats")
+
+	for i, commit := range slices.Concat(older, readCommits(t, "released"))[first:] {
 		t.Run(commit[:7], func(t *testing.T) {
 			t.Parallel()
 			source := filepath.Join("bin", "released", commit, "source")
-			test(t, release{commit: commit, source: source, index: first + i, Release: rig.Release{
+			test(t, release{commit: commit, source: source, index: first + i, isReleased: first+i >= len(older), Release: rig.Release{
 				Program: filepath.Join("released", commit, "ha-sidecar"), Chart: filepath.Join(source, rig.Current.Chart),
 			}})
 		})
 	}
+}
+
+func readCommits(t *testing.T, file string) []string {
+	t.Helper()
+	commits, err := os.ReadFile(file)
+	rig.Must(t, err)
+	return strings.Fields(string(commits))
 }
 
 func TestMain(m *testing.M) {

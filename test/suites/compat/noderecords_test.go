@@ -20,20 +20,20 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"
 )
 
-// firstWithNodeRecords is the index of the first release that has the node monitor and the network fence.
+// firstWithNodeRecords is the index of the first commit that has the node monitor and the network fence.
 const firstWithNodeRecords = 1
 
-// lastWithOwnTaint is the index of the last release that taints a node out-of-service after a storage fence.
+// lastWithOwnTaint is the index of the last commit that taints a node out-of-service after a storage fence.
 const lastWithOwnTaint = 1
 
 // A rollout replaces the leader and the node monitors at different times.
 func TestEachActsOnTheReportsOfTheOther(t *testing.T) {
-	forEachRelease(t, firstWithNodeRecords, func(t *testing.T, last release) {
+	forEachFormat(t, firstWithNodeRecords, func(t *testing.T, last release) {
 		fx := start(t, last, func(cfg *rig.Config) {
 			cfg.Health = "none"
 			cfg.Values = append(cfg.Values, "nodeMonitor.enabled=true", "nodeMonitor.interval=1s")
 		})
-		for i, leader := range []rig.Release{rig.Current, last.Release} {
+		for i, leader := range last.successors() {
 			ctx := rig.Context(t, changeTimeout)
 			fx.switchTo(ctx, leader)
 			name, node := fmt.Sprintf("reported-%d", i), fx.Nodes[i]
@@ -55,10 +55,14 @@ func TestEachActsOnTheReportsOfTheOther(t *testing.T) {
 
 // The third round shows that a fence which the release has lifted leaves nothing that misleads this version.
 func TestEachLiftsTheNetworkFenceOfTheOther(t *testing.T) {
-	forEachRelease(t, firstWithNodeRecords, func(t *testing.T, last release) {
+	forEachFormat(t, firstWithNodeRecords, func(t *testing.T, last release) {
 		fx := start(t, last, func(cfg *rig.Config) {
 			cfg.DriverArgs = []string{"--network-fence"}
 			cfg.Values = append(cfg.Values, "failover.fence=network")
+			if last.isReleased {
+				// This version sets a fence too, and so needs the addresses.
+				cfg.Values = append(cfg.Values, "failover.fenceAddresses={InternalIP}")
+			}
 			failNodesQuickly(cfg)
 		})
 		_, err := fx.NewClass(t.Context(), rig.Class, func(class *storagev1.StorageClass) {
@@ -66,7 +70,11 @@ func TestEachLiftsTheNetworkFenceOfTheOther(t *testing.T) {
 		})
 		fx.must(err)
 		node := fx.Nodes[2]
-		for i, lifter := range []rig.Release{rig.Current, last.Release, rig.Current} {
+		lifters := last.successors()
+		if last.isReleased {
+			lifters = append(lifters, rig.Current)
+		}
+		for i, lifter := range lifters {
 			ctx := rig.Context(t, changeTimeout)
 			name := fmt.Sprintf("cut-off-%d", i)
 			old := fx.database(ctx, name, node.Name)
@@ -97,15 +105,24 @@ func failNodesQuickly(cfg *rig.Config) {
 }
 
 // The version changes after the fence is recorded. kube-controller-manager notices the detach only if the next
-// version makes it: an old release by its out-of-service taint, and later ones by status.volumesInUse.
+// version takes the volume out of status.volumesInUse.
 func TestEachFinishesTheMoveOffADeadNode(t *testing.T) {
-	forEachRelease(t, firstWithNodeRecords, func(t *testing.T, last release) {
-		fx := start(t, last, func(cfg *rig.Config) {
+	forEachFormat(t, firstWithNodeRecords, func(t *testing.T, last release) {
+		withoutChecks := func(cfg *rig.Config) {
 			failNodesQuickly(cfg)
 			cfg.ClusterArgs = append(cfg.ClusterArgs, rig.NoAttachmentChecks)
-		})
+		}
+		if last.index <= lastWithOwnTaint {
+			t.Run("its taint", func(t *testing.T) {
+				fx := start(t, last, withoutChecks)
+				fx.inheritOutOfServiceTaint(rig.Context(t, changeTimeout), fx.Nodes[0])
+				fx.check(t.Context())
+			})
+		}
+
+		fx := start(t, last, withoutChecks)
 		node := fx.Nodes[0]
-		for i, next := range []rig.Release{rig.Current, last.Release} {
+		for i, next := range last.successors() {
 			ctx := rig.Context(t, changeTimeout)
 			name := fmt.Sprintf("dead-%d", i)
 			old := fx.database(ctx, name, node.Name)
@@ -120,14 +137,11 @@ func TestEachFinishesTheMoveOffADeadNode(t *testing.T) {
 			fx.must(node.StartAgent(ctx))
 			fx.must(fx.Await(ctx, "the rebooted node has no taint", func() bool { return len(fx.Node(node.Name).Spec.Taints) == 0 }))
 		}
-		if last.index <= lastWithOwnTaint {
-			fx.inheritOutOfServiceTaint(rig.Context(t, changeTimeout), node)
-		}
 		fx.check(t.Context())
 	})
 }
 
-// inheritOutOfServiceTaint replaces the release while a dead node has its out-of-service taint, and waits until
+// inheritOutOfServiceTaint replaces an older commit while a dead node has its out-of-service taint, and waits until
 // this version has removed the taint.
 func (fx *fixture) inheritOutOfServiceTaint(ctx context.Context, node *rig.Node) {
 	fx.t.Helper()
@@ -143,7 +157,7 @@ func (fx *fixture) inheritOutOfServiceTaint(ctx context.Context, node *rig.Node)
 	fx.awaitMoved(ctx, "tainted", old)
 	fx.switchTo(ctx, rig.Current)
 	if !rig.HasTaint(fx.Node(node.Name), v1.TaintNodeOutOfService) {
-		fx.t.Fatal("the release has left no taint, so nothing is tested")
+		fx.t.Fatal("the older commit has left no taint, so nothing is tested")
 	}
 	fx.must(fx.DisableAdmissionRule(ctx, rule))
 	fx.must(fx.Await(ctx, "the taint is removed", func() bool { return !rig.HasTaint(fx.Node(node.Name), v1.TaintNodeOutOfService) }))

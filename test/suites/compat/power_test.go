@@ -14,27 +14,27 @@ import (
 )
 
 const (
-	// firstWithPowerFence is the index of the first release that has ha-sidecar cluster.
+	// firstWithPowerFence is the index of the first commit that has ha-sidecar cluster.
 	firstWithPowerFence = 2
 
 	powerRecord = "ha-sidecar.io/power-fence"
-	powerOffs   = "ha-sidecar-power-offs"
 )
 
 // The version changes while the machine is being switched off, and while it is off and its node has the taint.
 func TestEachFinishesThePowerFenceOfTheOther(t *testing.T) {
-	forEachRelease(t, firstWithPowerFence, func(t *testing.T, last release) {
-		fx := start(t, last, func(cfg *rig.Config) {
-			asCluster(cfg)
-			cfg.Redfish, cfg.Nodes = true, 4
-		})
-		for i, interrupted := range []bmc.Action{bmc.ForceOff, bmc.On} {
-			fx.handOverPowerFence(rig.Context(t, changeTimeout), fx.Nodes[2*i], interrupted, rig.Current)
-			fx.handOverPowerFence(rig.Context(t, changeTimeout), fx.Nodes[2*i+1], interrupted, last.Release)
-			// Both versions count these, and maxOffsPerHour would refuse the fourth.
-			fx.must(fx.Client.CoreV1().ConfigMaps(rig.SidecarNamespace).Delete(t.Context(), powerOffs, metav1.DeleteOptions{}))
+	forEachFormat(t, firstWithPowerFence, func(t *testing.T, last release) {
+		for _, interrupted := range []bmc.Action{bmc.ForceOff, bmc.On} {
+			t.Run(string(interrupted), func(t *testing.T) {
+				fx := start(t, last, func(cfg *rig.Config) {
+					asCluster(cfg)
+					cfg.Redfish = true
+				})
+				for i, next := range last.successors() {
+					fx.handOverPowerFence(rig.Context(t, changeTimeout), fx.Nodes[i], interrupted, next)
+				}
+				fx.must(fx.CheckLedgers(t.Context()))
+			})
 		}
-		fx.must(fx.CheckLedgers(t.Context()))
 	})
 }
 

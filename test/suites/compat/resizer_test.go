@@ -8,13 +8,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
-// firstBesideResizer is the index of the release from which the upgrade beside external-resizer is tested.
-const firstBesideResizer = 1
-
 // If "*" included the resizer, an upgrade with unchanged values would wait for external-resizer's lease, and stop
 // provisioning and attaching.
 func TestUpgradeBesideExternalResizer(t *testing.T) {
-	forEachRelease(t, firstBesideResizer, func(t *testing.T, last release) {
+	forEachRelease(t, func(t *testing.T, last release) {
 		fx := start(t, last, func(cfg *rig.Config) { cfg.Nodes = 1 })
 		ctx := rig.Context(t, changeTimeout)
 		replicas := fx.Sidecars

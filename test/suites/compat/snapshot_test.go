@@ -11,13 +11,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/simctl"
 )
 
-// firstWithSnapshotter is the index of the first release that has the snapshotter and the resizer.
+// firstWithSnapshotter is the index of the first commit that has the snapshotter and the resizer.
 const firstWithSnapshotter = 2
 
 var snapshotKinds = []rig.SnapshotKind{rig.SingleSnapshot, rig.GroupSnapshot}
 
 func TestEachFinishesTheSnapshotsAndExpansionsOfTheOther(t *testing.T) {
-	forEachRelease(t, firstWithSnapshotter, func(t *testing.T, last release) {
+	forEachFormat(t, firstWithSnapshotter, func(t *testing.T, last release) {
 		fx := start(t, last, func(cfg *rig.Config) {
 			cfg.Nodes = 0
 			cfg.Values = append(cfg.Values, "sidecar.controllers={*,resizer,snapshotter}")
@@ -32,7 +32,7 @@ func TestEachFinishesTheSnapshotsAndExpansionsOfTheOther(t *testing.T) {
 		for _, kind := range snapshotKinds {
 			fx.must(fx.NewSnapshotClass(ctx, kind, rig.Class, "Delete", nil))
 		}
-		for i, next := range []rig.Release{rig.Current, last.Release} {
+		for i, next := range last.successors() {
 			name := fmt.Sprintf("data-%d", i)
 			fx.beginSnapshots(ctx, name)
 			fx.switchTo(ctx, next)

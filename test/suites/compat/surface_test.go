@@ -4,8 +4,6 @@ package compat
 
 import (
 	"bytes"
-	"errors"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -22,19 +20,22 @@ import (
 
 const module = "github.com/ha-sidecar/ha-sidecar"
 
-// Intended differences from the releases, with reasons.
+// Intended differences from the releases, with reasons. The changelog has an upgrade step for each new default, and
+// defaults_test.go checks that the old value still applies when it is set.
 var (
-	changedAPI    = map[string]string{}
-	changedFlags  = map[string]string{}
+	changedAPI = map[string]string{
+		"pkg/networkfence.Config.RequireAddresses": "the addresses are now always required, and the library's page never had this package",
+	}
+	changedFlags = map[string]string{
+		"require-proof":            untestedFence,
+		"require-proof of cluster": untestedFence,
+	}
 	changedValues = map[string]string{
-		"sidecar.resources.requests.memory":     "the old request was below what the program uses",
-		"nodeMonitor.resources.requests.memory": "likewise",
-		"priorityClassName":                     "some clusters admit no pod with the old one outside kube-system",
-		"sidecar.image.repository":              "the old default named a third party's image",
-		"nodeMonitor.enabled":                   "null is still off, unless cluster.enabled is set",
-		"failover.holdOff":                      "empty is still 15s, except for a node that the new leader saw fail as a standby (ADR 63)",
+		"failover.requireProof": untestedFence,
 	}
 )
+
+const untestedFence = "a fence that has not passed its test may allow two writers"
 
 func output(t *testing.T, dir, program string, args ...string) string {
 	t.Helper()
@@ -71,7 +72,7 @@ func unpack(t *testing.T, commit string) (dir string) {
 }
 
 // CI runs this test by itself, so it needs only bin/apidiff and the git history.
-func TestExportedAPIStays(t *testing.T) { forEachRelease(t, 0, exportedAPIStays) }
+func TestExportedAPIStays(t *testing.T) { forEachRelease(t, exportedAPIStays) }
 
 func exportedAPIStays(t *testing.T, last release) {
 	old := unpack(t, last.commit)
@@ -83,7 +84,7 @@ func exportedAPIStays(t *testing.T, last release) {
 	}
 }
 
-// flagLine is a line of --help: the flag, its type, and its description. Only newer releases show a boolean's values.
+// flagLine is a line of --help: the flag, its type, and its description.
 var flagLine = regexp.MustCompile(`^\s+(?:-\w, )?--([a-z0-9-]+)(?:\[=true\|false\])?(?: (\S+))?\s{2,}(.*)$`)
 
 var defaultOf = regexp.MustCompile(`\(default (.*)\)$`)
@@ -102,15 +103,11 @@ func flagsOf(help string) map[string]string {
 	return flags
 }
 
-// flagsOfCommands adds the flags of the other commands that the program has to the sidecar's.
+// flagsOfCommands adds the flags of the other commands to the sidecar's.
 func flagsOfCommands(t *testing.T, program string) map[string]string {
-	help := output(t, "", program, "--help")
-	flags := flagsOf(help)
+	flags := flagsOf(output(t, "", program, "--help"))
 	for _, command := range []string{"node-monitor", "cluster", "power test"} {
 		args := strings.Fields(command)
-		if !regexp.MustCompile(`(?m)^\s+(ha-sidecar )?` + args[0] + ` `).MatchString(help) {
-			continue
-		}
 		for name, flag := range flagsOf(output(t, "", program, append(args, "--help")...)) {
 			flags[name+" of "+command] = flag
 		}
@@ -118,7 +115,7 @@ func flagsOfCommands(t *testing.T, program string) map[string]string {
 	return flags
 }
 
-func TestFlagsStay(t *testing.T) { forEachRelease(t, 0, flagsStay) }
+func TestFlagsStay(t *testing.T) { forEachRelease(t, flagsStay) }
 
 func flagsStay(t *testing.T, last release) {
 	old, now := flagsOfCommands(t, last.Program), flagsOfCommands(t, rig.Current.Program)
@@ -160,7 +157,7 @@ func valuesOf(t *testing.T, chart string) map[string]any {
 	return found
 }
 
-func TestChartValuesStay(t *testing.T) { forEachRelease(t, 0, chartValuesStay) }
+func TestChartValuesStay(t *testing.T) { forEachRelease(t, chartValuesStay) }
 
 func chartValuesStay(t *testing.T, last release) {
 	now := valuesOf(t, rig.Current.Chart)
@@ -171,19 +168,9 @@ func chartValuesStay(t *testing.T, last release) {
 			t.Errorf("%s is %v, was %v", name, is, was)
 		}
 	}
-	// A full copy of the release's values still renders.
-	out := output(t, root(t), "helm", "template", "csi", rig.Current.Chart, "--namespace", "csi-example",
-		"--values", filepath.Join(last.Chart, "values.yaml"),
-		"--set", "sidecar.image.repository=ha-sidecar,driver.name=csi.example.com,driver.image.repository=driver,driver.image.tag=v1,priorityClassName=system-cluster-critical")
-	if !strings.Contains(out, "priorityClassName: system-cluster-critical") {
-		t.Error("the old priority class can no longer be set")
-	}
-	if !strings.Contains(out, "--hold-off=15s") {
-		t.Error("the old hold-off no longer reaches the program")
-	}
 }
 
-func TestReusedValuesRender(t *testing.T) { forEachRelease(t, 0, reusedValuesRender) }
+func TestReusedValuesRender(t *testing.T) { forEachRelease(t, reusedValuesRender) }
 
 // helm upgrade --reuse-values replaces the chart's values by the release's, which lack all newer keys.
 func reusedValuesRender(t *testing.T, last release) {
@@ -193,12 +180,10 @@ func reusedValuesRender(t *testing.T, last release) {
 	rig.Must(t, err)
 	rig.Must(t, os.WriteFile(filepath.Join(chart, "values.yaml"), values, 0o600))
 	const driver = ",driver.name=csi.example.com,driver.image.repository=driver,driver.image.tag=v1"
-	sets := []string{"failover.mode=observe" + driver, "failover.mode=enforce" + driver, "provisioner.nodeDeployment.enabled=true" + driver}
-	if last.index >= firstWithSnapshotter {
-		sets = append(sets, "sidecar.controllers={*,resizer,snapshotter}"+driver)
-	}
-	if last.index >= firstWithPowerFence {
-		sets = append(sets, "cluster.enabled=true,cluster.power.secretName=power,failover.mode=enforce")
+	sets := []string{
+		"failover.mode=observe" + driver, "failover.mode=enforce" + driver, "provisioner.nodeDeployment.enabled=true" + driver,
+		"sidecar.controllers={*,resizer,snapshotter}" + driver,
+		"cluster.enabled=true,cluster.power.secretName=power,failover.mode=enforce",
 	}
 	for _, set := range sets {
 		set += ",sidecar.image.repository=ha-sidecar"
@@ -220,15 +205,9 @@ var (
 func named(t *testing.T, root string) map[string]bool {
 	t.Helper()
 	var page []byte
-	// The first release has all of them in operations.md, and the others have them directly in docs.
-	for _, file := range []string{
-		"operations.md", "events.md", "metrics.md", "objects.md", "security.md",
-		"reference/events.md", "reference/metrics.md", "reference/stored-data.md",
-	} {
-		content, err := os.ReadFile(filepath.Join(root, "docs", file))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			t.Fatal(err)
-		}
+	for _, file := range []string{"events.md", "metrics.md", "stored-data.md"} {
+		content, err := os.ReadFile(filepath.Join(root, "docs", "reference", file))
+		rig.Must(t, err)
 		page = append(page, content...)
 	}
 	names := map[string]bool{}
@@ -244,7 +223,7 @@ func named(t *testing.T, root string) map[string]bool {
 }
 
 // Alerts and scripts depend on these names.
-func TestEventsAndMetricsStay(t *testing.T) { forEachRelease(t, 0, eventsAndMetricsStay) }
+func TestEventsAndMetricsStay(t *testing.T) { forEachRelease(t, eventsAndMetricsStay) }
 
 func eventsAndMetricsStay(t *testing.T, last release) {
 	old := named(t, filepath.Join(root(t), last.source))

@@ -39,22 +39,24 @@ type fixture struct {
 	steady map[string]types.UID
 }
 
-// A release is killed while it provisions, attaches and fences, and this version finishes the
-// work. Then the same happens the other way, as in a rollback.
-func TestEachTakesOverFromTheOther(t *testing.T) { forEachRelease(t, 0, eachTakesOver) }
+// An earlier version is killed while it provisions, attaches and fences, and this version finishes the
+// work. With a release, the same then happens the other way, as in a rollback.
+func TestEachTakesOverFromTheOther(t *testing.T) { forEachFormat(t, 0, eachTakesOver) }
 
 func eachTakesOver(t *testing.T, last release) {
-	changes, claims := 1, 8
+	versions, claims := last.successors(), 8
 	if *all {
-		changes, claims = 3, 60
+		claims = 60
 	}
+	if *all && last.isReleased {
+		versions = slices.Repeat(versions, 3)
+	}
+
 	fx := start(t, last, func(*rig.Config) {})
 	for _, name := range []string{"steady-1", "steady-2"} {
 		fx.steady[name] = fx.database(rig.Context(t, changeTimeout), name, "").UID
 	}
-	versions := []rig.Release{last.Release, rig.Current}
-	for i := range 2 * changes {
-		to := versions[(i+1)%2]
+	for i, to := range versions {
 		ctx, cancel := context.WithTimeoutCause(t.Context(), changeTimeout, fmt.Errorf("the change takes more than %v", changeTimeout))
 		begun := time.Now()
 		fx.replace(ctx, fmt.Sprintf("change-%d", i+1), claims, to)
