@@ -95,15 +95,24 @@ func ParseSynced(log []byte) (number int64, failed bool) {
 
 // VolumeFile reads a file directly from the driver's storage. volume names a claim or a PersistentVolume.
 func (r *Rig) VolumeFile(volume, name string) ([]byte, error) {
-	source, err := r.source(volume)
+	dir, err := r.VolumeDir(volume)
 	if err != nil {
 		return nil, err
+	}
+	return os.ReadFile(filepath.Join(dir, name))
+}
+
+// VolumeDir returns the directory in which the driver's storage keeps the files of a claim or a PersistentVolume.
+func (r *Rig) VolumeDir(volume string) (string, error) {
+	source, err := r.source(volume)
+	if err != nil {
+		return "", err
 	}
 	store, err := state.New(state.Config{Dir: r.stateDirOf(source.Driver)})
 	if err != nil {
-		return nil, err
+		return "", err
 	}
-	return os.ReadFile(filepath.Join(store.DataDir(source.VolumeHandle), name))
+	return store.DataDir(source.VolumeHandle), nil
 }
 
 // Lines reads the writer's file of a volume.

@@ -145,7 +145,7 @@ func (r *Rig) installClusterChart(ctx context.Context) error {
 	return nil
 }
 
-// Uninstall has Helm remove the release of Config.ByHelm. It does not wait for the pods, which outlive their roles.
+// Uninstall has Helm remove the release of Config.ByHelm or of InstallCluster. It does not wait for the pods, which outlive their roles.
 func (r *Rig) Uninstall(ctx context.Context) error {
 	r.withoutRoles = append(r.withoutRoles, period{from: time.Now()})
 	r.Users = append(r.Users, accountUser(clusterRelease+"-ha-sidecar-cleanup"))

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/util/retry"
+	cloudapi "k8s.io/cloud-provider/api"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -271,6 +272,16 @@ func (r *Rig) Taint(ctx context.Context, name, key string, tainted bool) error {
 		_, err = r.Client.CoreV1().Nodes().Update(ctx, node, metav1.UpdateOptions{})
 		return err
 	})
+}
+
+// DeclareShutDown taints a node as its cloud does once the machine is off. That taint shows nothing where a machine can
+// hibernate, so the Node first gets the provider ID of a cloud whose machines cannot.
+func (r *Rig) DeclareShutDown(ctx context.Context, node string) error {
+	patch := fmt.Appendf(nil, `{"spec":{"providerID":"hcloud://%s"}}`, strings.TrimPrefix(node, "node-"))
+	if _, err := r.Client.CoreV1().Nodes().Patch(ctx, node, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		return fmt.Errorf("giving %s a provider ID: %w", node, err)
+	}
+	return r.Taint(ctx, node, cloudapi.TaintNodeShutdown, true)
 }
 
 // Unfence sets the annotation with which a user releases a fenced node without rebooting it.

@@ -140,6 +140,12 @@ func (r *Rig) ChangePowerSecret(ctx context.Context, devices []Device) error {
 	return r.createPowerSecret(ctx)
 }
 
+// ChangeClusterValue is UpgradeCluster without the wait, which would not end while a node is down.
+func (r *Rig) ChangeClusterValue(ctx context.Context, value string) error {
+	_, err := r.Helm(ctx, "upgrade", clusterRelease, r.release.Chart, "--reuse-values", "--set="+value)
+	return err
+}
+
 // UpgradeCluster changes a value of the release of InstallCluster, and waits until the new pods work.
 func (r *Rig) UpgradeCluster(ctx context.Context, value string) error {
 	return r.installRelease(ctx, []string{"upgrade", clusterRelease, r.release.Chart, "--reuse-values", "--set=" + value, "--wait", "--timeout=10m"})

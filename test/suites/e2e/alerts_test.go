@@ -30,7 +30,7 @@ var storageAdvice = regexp.MustCompile(`Remedy: check the storage system.* the n
 // A real Prometheus evaluates the chart's alerts, while a user watches status. make alerts prints what that user sees.
 func TestAlertsOfARealPrometheus(t *testing.T) {
 	t.Parallel()
-	t.Run("second writer", pageBeforeASecondWriter)
+	t.Run("second writer", noSecondWriter)
 	t.Run("dead array", pageForADeadArray)
 	t.Run("drill", noPageForTheDrill)
 	t.Run("dead leader", noPageForADeadLeader)
@@ -79,55 +79,46 @@ func pageForADeadArray(t *testing.T) {
 }
 
 // The driver has no attachments, like one for NFS, so nothing keeps a ReadWriteOnce volume to one node. About 6 minutes
-// after the kubelet has exited, Kubernetes starts a second copy of a pod that still runs.
-func pageBeforeASecondWriter(t *testing.T) {
+// after the kubelet has exited, Kubernetes would start a second copy of a pod that still runs.
+func noSecondWriter(t *testing.T) {
 	ctx, w := defaultsWorld(t, withValues(rig.ReplicasAvoid("node-1")...), func(cfg *rig.Config) { cfg.TwoDrivers = true })
 	const name = "files"
 	first := w.startDeploymentOnExport(ctx, t, name, "node-1")
 	d := w.openDesk(ctx, t, "-n", rig.Namespace)
-
-	forecast := w.awaitForecast(ctx, d, first.Name)
-	if !strings.Contains(unwrapped(forecast), "second writer") {
-		t.Errorf("the forecast does not warn of a second writer:\n%s", forecast)
-	}
+	w.awaitForecast(ctx, d, first.Name)
 
 	node := w.NodeNamed("node-1")
 	d.stopKubelet(ctx, node)
+	stopped := time.Now()
 
-	var second *v1.Pod
-	hasSecond := func() bool {
-		pods := w.ReadyPods(rig.Namespace, first.Labels)
-		if i := slices.IndexFunc(pods, func(pod *v1.Pod) bool { return pod.UID != first.UID }); i >= 0 {
-			second = pods[i]
+	// The pod is not ready, and no other can take its place, so the user must still learn of it.
+	d.await(ctx, "the page fires", func() bool { return len(d.firing(podDownAlert)) > 0 })
+
+	d.await(ctx, "Kubernetes' eviction is overdue", func() bool {
+		if pod := w.Pod(rig.Namespace, first.Name); pod == nil || pod.DeletionTimestamp != nil {
+			t.Fatal("Kubernetes has evicted the first copy, which still writes")
 		}
-		return second != nil
-	}
+		return w.lastWriteOf(t, name, first).After(stopped.Add(7 * time.Minute))
+	})
 
-	d.await(ctx, "the page fires, or a second copy runs", func() bool { return hasSecond() || len(d.firing(podDownAlert)) > 0 })
-	if second != nil {
-		t.Error("Kubernetes has started a second copy before the page")
-	}
-
-	d.await(ctx, "Kubernetes starts a second copy", hasSecond)
-	secondWrites, err := w.AwaitFirstWrite(ctx, name, second)
-	rig.Must(t, err)
-
-	d.await(ctx, "the first copy writes after the second", func() bool { return w.lastWriteOf(t, name, first).After(secondWrites) })
-	d.note("Two pods write to the volume: %s on %s, and %s on %s.", first.Name, node.Name, second.Name, second.Spec.NodeName)
-
-	// An alert outlives its cause by 2 minutes, so only a later sample shows that the page goes on.
-	d.awaitQuery(ctx, fmt.Sprintf("timestamp(ha_sidecar_stateful_pods) > %d", secondWrites.Add(2*time.Minute).Unix()))
 	d.awaitEvaluation(ctx)
 	if len(d.firing(podDownAlert)) == 0 {
-		t.Error("the page has ended, although two pods write to the volume")
+		t.Error("the page has ended, although the kubelet still does not report")
 	}
 
-	d.note("The user starts the kubelet, which ends the first copy.")
+	d.note("The user starts the kubelet.")
 	rig.Must(t, node.Reconnect(ctx))
 
-	d.await(ctx, "the first copy is gone", func() bool { return w.Pod(rig.Namespace, first.Name) == nil })
+	_, err := w.AwaitRunning(ctx, first.Name, "")
+	rig.Must(t, err)
 	d.awaitCalm(ctx)
 	d.wantNoPageExcept(podDownAlert)
+
+	lines, err := w.Lines(name)
+	rig.Must(t, err)
+	if i := slices.IndexFunc(lines, func(l rig.Line) bool { return !strings.HasPrefix(l.Writer, string(first.UID)) }); i >= 0 {
+		t.Errorf("%s has written to the volume too", lines[i].Writer)
+	}
 }
 
 // These are step 4 and the cleanup of docs/guide.md, in a cluster where everything works.
@@ -278,8 +269,8 @@ func (w *world) lastWriteOf(t *testing.T, volume string, pod *v1.Pod) time.Time 
 	return time.Time{}
 }
 
-// awaitForecast returns what status says about a healthy pod, and adds it to the desk's log.
-func (w *world) awaitForecast(ctx context.Context, d *desk, pod string) string {
+// awaitForecast adds what status says about a healthy pod to the desk's log.
+func (w *world) awaitForecast(ctx context.Context, d *desk, pod string) {
 	d.t.Helper()
 
 	_, err := w.AwaitStatus(ctx, "the forecast for "+pod, func(s status.Status) bool { return len(s.Pods) == 1 }, "pod/"+pod)
@@ -289,7 +280,6 @@ func (w *world) awaitForecast(ctx context.Context, d *desk, pod string) string {
 	rig.Must(d.t, err)
 
 	d.note("The user runs kubectl ha-sidecar status pod/%s\n%s", pod, screen.Text)
-	return screen.Text
 }
 
 // stopKubelet leaves a node whose pods keep writing, and whose machine still answers on the network. ha-sidecar does

@@ -118,7 +118,7 @@ func (w *world) powerOff(ctx context.Context, t *testing.T, node string) (reveal
 // declareOff taints a node as a cloud does once the machine is off.
 func (w *world) declareOff(ctx context.Context, t *testing.T, node string) {
 	t.Helper()
-	rig.Must(t, w.Taint(ctx, node, cloudapi.TaintNodeShutdown, true))
+	rig.Must(t, w.DeclareShutDown(ctx, node))
 }
 
 // powerOn starts a node that is off, and waits until pods can use it again.

@@ -64,7 +64,7 @@ func mixedNodeDies(c cluster) {
 	if inUse := c.Node(home).Status.VolumesInUse; !slices.Equal(inUse, want) || c.AttachmentNamed(foreign.Name) == nil {
 		c.t.Errorf("%s has the volumes %v in use, want %v and the other driver's VolumeAttachment", home, inUse, want)
 	}
-	c.must(c.Taint(c.ctx, home, cloudapi.TaintNodeShutdown, true))
+	c.must(c.DeclareShutDown(c.ctx, home))
 	kept.awaitMoved(kept.pod)
 	c.must(c.Taint(c.ctx, home, cloudapi.TaintNodeShutdown, false))
 	c.must(c.Machine(home).Boot(c.ctx))
