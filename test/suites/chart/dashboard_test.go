@@ -69,7 +69,7 @@ func TestDashboardHasExactlyThePanelsThatTheReleaseCanFill(t *testing.T) {
 		"cluster":                       {cluster(), "nodemonitor" + moving},
 		"cluster with a power fence":    {cluster(powerSecret), "nodemonitor powerfence" + moving},
 		"cluster without node monitors": {cluster("nodeMonitor.enabled=false"), moving},
-		"sidecar":                       {with(), "attach" + moving + provisioning},
+		"sidecar":                       {with(), "attach nodemonitor" + moving + provisioning},
 		"sidecar with node monitors":    {with("nodeMonitor.enabled=true"), "attach nodemonitor" + moving + provisioning},
 		"sidecar with failover off":     {with("failover.mode=off"), "attach health" + provisioning},
 		"sidecar with an unquoted off":  {with("failover.mode=false"), "attach health" + provisioning},

@@ -44,6 +44,10 @@ func TestInstalledChartMovesAPod(t *testing.T) {
 	must(t, err)
 	_, err = world.CheckInstalledAudit()
 	must(t, err)
+
+	// The release enforces, so Helm waits for its cleanup Job.
+	_, err = world.Helm(ctx, "uninstall", rig.InstalledRelease)
+	must(t, err)
 }
 
 func install(ctx context.Context, t *testing.T) *rig.Rig {

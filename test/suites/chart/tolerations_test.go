@@ -41,7 +41,8 @@ func startAPIServer(t *testing.T) apiServer {
 // namespace creates a namespace with the ServiceAccounts default and csi-controller.
 func (s apiServer) namespace(t *testing.T, name string) {
 	t.Helper()
-	pipe(t, fmt.Sprintf(`{apiVersion: v1, kind: List, items: [{apiVersion: v1, kind: Namespace, metadata: {name: %[1]s}},
+	pipe(t, fmt.Sprintf(`---
+{apiVersion: v1, kind: List, items: [{apiVersion: v1, kind: Namespace, metadata: {name: %[1]s}},
   {apiVersion: v1, kind: ServiceAccount, metadata: {name: default, namespace: %[1]s}},
   {apiVersion: v1, kind: ServiceAccount, metadata: {name: csi-controller, namespace: %[1]s}}]}`, name), "kubernetes/kubectl", "create", "--filename=-")
 }

@@ -304,7 +304,7 @@
       firing: {6m: ['HASidecarDriverDisconnected{pod="b"}']}
 
 - name: one replica without node monitors
-  values: [replicas=1]
+  values: [replicas=1, nodeMonitor.enabled=false]
   scenarios:
     - name: what the values ask for is no alert
       series:
