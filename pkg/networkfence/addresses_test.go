@@ -197,9 +197,8 @@ func TestBadAddressesAreRefused(t *testing.T) {
 	}
 }
 
-func TestRequiredProofNeedsMoreThanASample(t *testing.T) {
+func TestFenceNeedsMoreThanASampleOfTheAddresses(t *testing.T) {
 	run(t, func(f *fixture) {
-		f.requireAddresses = true
 		f.start()
 		source := fakeapi.Get[v1.PersistentVolume](f.client, "", "a").Spec.CSI
 		f.publish(driverName, "NODE", "n1", "10.0.0.1")

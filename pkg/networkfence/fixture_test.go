@@ -44,8 +44,6 @@ type fixture struct {
 	fencer  *Fencer
 	cluster *Cluster
 	stop    func()
-	// requireAddresses applies from the next start.
-	requireAddresses bool
 
 	mu    sync.Mutex
 	calls []string
@@ -267,7 +265,7 @@ func (f *fixture) start(stated ...string) {
 	f.fencer, err = New(Config{
 		DriverName: f.driver, Driver: f, Client: f.client, Informers: factory, Recorder: f.events,
 		IsLeader: func() bool { return true }, HoldOff: time.Minute,
-		Namespace: namespace, Dynamic: f.dynamic, Addresses: addresses, Cluster: f.cluster, RequireAddresses: f.requireAddresses,
+		Namespace: namespace, Dynamic: f.dynamic, Addresses: addresses, Cluster: f.cluster,
 	})
 	if err != nil {
 		f.t.Fatal(err)

@@ -66,8 +66,6 @@ type Config struct {
 	Dynamic dynamic.Interface
 	// Addresses are those that the operator has stated.
 	Addresses Addresses
-	// RequireAddresses makes Reaches refuse a node whose addresses are neither stated nor reported by its monitor.
-	RequireAddresses bool
 	// Cluster takes the place of Driver. DriverName is then volume.ClusterName.
 	Cluster *Cluster
 }

@@ -67,13 +67,16 @@ func (f *Fencer) fenceOf(node *v1.Node, source *v1.CSIPersistentVolumeSource) (v
 	return volume.NetworkFenceOf(node, source)
 }
 
+const remedyOfUnlisted = "run the node monitor there (nodeMonitor.enabled in the chart); or state all addresses of each node with --fence-addresses " +
+	"(failover.fenceAddresses in the chart), where InternalIP means that the nodes reach the storage from no other"
+
 // Reaches returns why a node could not be cut off from a volume, or nil. It makes no request.
 func (f *Fencer) Reaches(node *v1.Node, source *v1.CSIPersistentVolumeSource) error {
 	// Without a list, the node might write from an address that the fence leaves open.
-	if f.cfg.RequireAddresses && !f.addressesOf(node).IsListed() {
+	if !f.addressesOf(node).IsListed() {
 		return move.RefusalError{
-			Reason: move.FenceNotTrusted, Remedy: move.AddressAssumed.Row().Remedy,
-			Detail: "the addresses of node " + node.Name + " are neither stated nor reported by its monitor, and --require-proof is set",
+			Reason: move.FenceNotTrusted, Remedy: remedyOfUnlisted,
+			Detail: "the addresses of node " + node.Name + " are neither stated nor reported by its monitor, and one that is not blocked lets two nodes write one volume",
 		}
 	}
 	return f.checkSetup(node, source)

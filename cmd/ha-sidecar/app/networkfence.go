@@ -85,7 +85,7 @@ func newNetworkFence(d deps, c *controllers, cluster *networkfence.Cluster) (fen
 		DriverName: d.drivers.Name(), Driver: d.driver, Cluster: cluster, Client: d.clients.Work, Informers: d.shared,
 		Recorder: d.recorder, IsLeader: d.leader.IsLeader, HoldOff: d.opts.attachHoldOff(),
 		Namespace: d.namespace, Dynamic: d.clients.Dynamic, Addresses: addresses,
-		NodeFailed: c.monitor.NodeFailedEarly, RequireAddresses: d.opts.Failover.RequireProof,
+		NodeFailed:  c.monitor.NodeFailedEarly,
 		LostStorage: func(node string) bool { return c.decider.HasLostStorage(node) },
 	}
 
