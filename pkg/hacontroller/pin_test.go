@@ -194,9 +194,8 @@ func TestFiftyDetachesRunAtOnce(t *testing.T) {
 func TestPinStaysForAPodOnTheNodeUntilThePolicyIsInForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newDetachFixture(t, "a", "b")
-		s.noPolicy.Store(true)
 		s.begin()
-		advance(10 * time.Second) // the detach first waits for the policy
+		s.noPolicy.Store(true)
 		s.client.Add(aPod("tolerant", "a"))
 		s.acknowledge("a", "b")
 		s.exists("va-b-n1", true)

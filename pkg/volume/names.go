@@ -17,6 +17,12 @@ const (
 	// AnnotationNetworkFilesystem on a claim, else on its StorageClass, "true": several nodes can mount the volume
 	// at once, whatever its fsType says.
 	AnnotationNetworkFilesystem = "ha-sidecar.io/network-filesystem"
+	// AnnotationAllowLostWrites on a StorageClass, "true": switch a silent machine off although its storage may have
+	// acknowledged writes from a replica on that machine alone.
+	AnnotationAllowLostWrites = "ha-sidecar.io/allow-lost-writes"
+	// AnnotationAllowLUNReuse on a StorageClass, "true": use the detach fence although no admission policy keeps other
+	// volumes off the fenced node.
+	AnnotationAllowLUNReuse = "ha-sidecar.io/allow-lun-reuse"
 	// AnnotationAllowOwnerless on a pod, "true": move it although no controller will recreate it.
 	AnnotationAllowOwnerless = "ha-sidecar.io/allow-ownerless"
 	// AnnotationStallTimeout on a pod, else on its volume's StorageClass: how long I/O may hang without

@@ -44,7 +44,7 @@ func buildDetachFence(d deps, c *controllers) (fence, error) {
 	}
 
 	return fence{
-		fencer: fencer, run: fencer.Run, accepts: detachfence.Accepts, lasts: resumption.Check, acknowledged: detachfence.Acknowledged,
+		fencer: fencer, run: fencer.Run, accepts: fencer.Accepts, lasts: resumption.Check, acknowledged: detachfence.Acknowledged,
 		problems: fencer.Problems, waits: fencer.Waits,
 	}, nil
 }

@@ -1,6 +1,7 @@
 package detachfence
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -13,7 +14,7 @@ import (
 )
 
 // policyWait is how long the admission policy may take to see a new entry of the ConfigMap. After that the policy
-// counts as missing, which status reports.
+// counts as missing.
 const policyWait = 5 * time.Second
 
 // closeNode returns once no other volume of the driver can arrive on the node of an attachment. The detach frees a LUN
@@ -24,23 +25,33 @@ func (f *Fencer) closeNode(ctx context.Context, va *storagev1.VolumeAttachment) 
 		return nil
 	}
 
-	_, err, _ := f.closing.Do(va.Spec.NodeName+" "+va.Spec.Attacher, func() (any, error) {
+	needsPolicy := f.mayReuseLUN(va)
+	_, err, _ := f.closing.Do(fmt.Sprint(va.Spec.NodeName, " ", va.Spec.Attacher, needsPolicy), func() (any, error) {
 		// The policy stops new attachments. Only then is the list of those in flight complete.
-		f.awaitPolicy(ctx, va)
+		if err := f.awaitPolicy(ctx, va); err != nil && needsPolicy {
+			return nil, fmt.Errorf("%w; %s", describeLUNReuse(err), remedyOfLUNReuse)
+		}
 		return nil, f.awaitAttaches(ctx, va.Spec.NodeName, va.Spec.Attacher)
 	})
 
 	return err
 }
 
-// awaitPolicy waits until the admission policy denies new attachments to the node of va, for at most policyWait.
-func (f *Fencer) awaitPolicy(ctx context.Context, va *storagev1.VolumeAttachment) {
-	isInForce := func(ctx context.Context) (bool, error) { return f.KeepsOff(ctx, va) == nil, nil }
-
-	err := wait.PollUntilContextTimeout(ctx, retryPause, policyWait, true, isInForce)
-	if err != nil {
-		klog.FromContext(ctx).Info("Warning: detaching although no admission policy keeps other volumes off the node", "volumeAttachment", va.Name)
+// awaitPolicy waits until the admission policy denies new attachments to the node of va, for at most policyWait. It
+// returns why it does not.
+func (f *Fencer) awaitPolicy(ctx context.Context, va *storagev1.VolumeAttachment) (failure error) {
+	// The last failure tells more than the timeout does.
+	err := wait.PollUntilContextTimeout(ctx, retryPause, policyWait, true, func(probeCtx context.Context) (bool, error) {
+		err := f.KeepsOff(probeCtx, va)
+		if probeCtx.Err() == nil {
+			failure = err
+		}
+		return err == nil, nil
+	})
+	if err == nil {
+		return nil
 	}
+	return cmp.Or(failure, err)
 }
 
 // awaitAttaches waits until no attach of the driver to the node is in flight. It reads from the API server, because the

@@ -25,8 +25,8 @@ func (f *Fencer) Problems() (problems []status.Problem) {
 	if failure != nil && f.cfg.MayBegin() {
 		problems = append(problems, status.Problem{
 			Code: status.KeepOffNotInForce, Warning: true,
-			Message: "a volume could be attached to a node with a fenced mount, which may then write to it: " + failure.Error(),
-			Remedy:  "install the chart's role and policy keep-off; if they exist, restart kube-apiserver, whose copy of the ConfigMap can be stale after a reinstall",
+			Message: "nothing would keep volumes off a fenced node, so the detach fence is not used where LUNs can be reused: " + failure.Error(),
+			Remedy:  remedyOfNoPolicy,
 		})
 	}
 

@@ -51,6 +51,8 @@ var settings = []setting{
 	{volume.AnnotationAllowUnsafe, []string{"Pod"}, "true or false", isBool},
 	{volume.AnnotationAllowOwnerless, []string{"Pod"}, "true or false", isBool},
 	{volume.AnnotationNetworkFilesystem, []string{"PersistentVolumeClaim", "StorageClass"}, "true or false", isBool},
+	{volume.AnnotationAllowLostWrites, []string{"StorageClass"}, "true or false", isBool},
+	{volume.AnnotationAllowLUNReuse, []string{"StorageClass"}, "true or false", isBool},
 	{volume.AnnotationFenceVeto, []string{"Namespace"}, "ignore", move.IgnoresVeto},
 	{volume.AnnotationStallTimeout, []string{"Pod", "StorageClass"}, "a duration with a unit, such as 90s", isStallTimeout},
 	{volume.AnnotationMountTimeout, []string{"Pod", "StorageClass"}, "a duration with a unit, such as 5m, or off", isMountTimeout},

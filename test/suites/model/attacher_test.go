@@ -19,7 +19,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
-const attacherFinalizer = "external-attacher/block-example-com"
+func attacherFinalizer() string {
+	return "external-attacher/" + strings.ReplaceAll(blockDriver, ".", "-")
+}
 
 // attacher is external-attacher, beside a driver that does not list the published nodes. The zero value has just started.
 type attacher struct {
@@ -49,7 +51,7 @@ func (w *world) runAttacher() {
 		switch va := w.attachments[name]; {
 		case va.DeletionTimestamp == nil && !va.Status.Attached, w.attaching.Has(va.UID):
 			w.publish(name, va)
-		case va.DeletionTimestamp != nil && slices.Contains(va.Finalizers, attacherFinalizer):
+		case va.DeletionTimestamp != nil && slices.Contains(va.Finalizers, attacherFinalizer()):
 			w.detach(name, va)
 		}
 	}
@@ -58,7 +60,7 @@ func (w *world) runAttacher() {
 func (w *world) publish(name string, va *storagev1.VolumeAttachment) {
 	if !w.attaching.Has(va.UID) {
 		w.attaching.Insert(va.UID)
-		w.editAttachment(name, func(va *storagev1.VolumeAttachment) { va.Finalizers = append(va.Finalizers, attacherFinalizer) })
+		w.editAttachment(name, func(va *storagev1.VolumeAttachment) { va.Finalizers = append(va.Finalizers, attacherFinalizer()) })
 	}
 	switch {
 	case w.attacher.publishFails && va.DeletionTimestamp != nil:
@@ -103,7 +105,7 @@ func (a *attacher) backOff(va *storagev1.VolumeAttachment, pause time.Duration) 
 }
 
 func dropAttacherFinalizer(va *storagev1.VolumeAttachment) {
-	va.Finalizers = slices.DeleteFunc(va.Finalizers, func(name string) bool { return name == attacherFinalizer })
+	va.Finalizers = slices.DeleteFunc(va.Finalizers, func(name string) bool { return name == attacherFinalizer() })
 }
 
 func markDetached(va *storagev1.VolumeAttachment) { va.Status = storagev1.VolumeAttachmentStatus{} }
@@ -118,7 +120,7 @@ func (w *world) editAttachment(name string, edit func(*storagev1.VolumeAttachmen
 
 // isKeptOff is the admission policy of the detach fence.
 func (w *world) isKeptOff(attachment string) (denied bool) {
-	if cm := fakeapi.Get[v1.ConfigMap](w.api, namespace, detachfence.ConfigMap); cm != nil {
+	if cm := fakeapi.Get[v1.ConfigMap](w.api, namespace, detachfence.ConfigMap); cm != nil && !w.noKeepOff {
 		_, denied = cm.Data[attachment]
 	}
 	return denied
@@ -127,7 +129,7 @@ func (w *world) isKeptOff(attachment string) (denied bool) {
 // isClosed is the part of that policy that denies all new attachments on a node.
 func (w *world) isClosed(node string) bool {
 	cm := fakeapi.Get[v1.ConfigMap](w.api, namespace, detachfence.ConfigMap)
-	return cm != nil && strings.Contains(fmt.Sprint(cm.Data), fmt.Sprintf(`"node":%q,"driver":%q`, node, blockDriver))
+	return cm != nil && !w.noKeepOff && strings.Contains(fmt.Sprint(cm.Data), fmt.Sprintf(`"node":%q,"driver":%q`, node, blockDriver))
 }
 
 // answerProbe denies the dry run by which ha-sidecar checks that policy.

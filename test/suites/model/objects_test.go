@@ -20,10 +20,10 @@ import (
 )
 
 // The volume of a pod "db-..." is attached, and that of a pod "files-..." is not.
-const (
-	blockDriver = "block.example.com"
-	filesDriver = "files.example.com"
-)
+const filesDriver = "files.example.com"
+
+// blockDriver has another name while a world with setup.driver plays.
+var blockDriver = "block.example.com"
 
 func needsAttachment(name string) bool { return strings.HasPrefix(name, "db-") }
 

@@ -59,6 +59,8 @@ type setup struct {
 	flags []string
 	// platform begins the provider IDs. It is "test" by default.
 	platform string
+	// driver is the name of blockDriver, for one that the catalog knows.
+	driver string
 	// cords is the number of each machine's power cords, one or two.
 	cords int
 	roles roles
@@ -101,6 +103,8 @@ type setup struct {
 	fixedPlacement bool
 	// rejectsProbes is a NetworkPolicy that refuses each connection to a kubelet, as those of k3s do.
 	rejectsProbes bool
+	// noKeepOff is an installation without that admission policy.
+	noKeepOff bool
 	// mayNotPatchPods is an installation without the admission policy under which the chart grants that right.
 	mayNotPatchPods bool
 	// rolesLag is how long each read of the RBAC roles takes.
@@ -239,6 +243,8 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 	t.Setenv("GOGC", "800")
 	t.Setenv("GOMEMLIMIT", "off")
 	seedJitter(t)
+	defer func(name string) { blockDriver = name }(blockDriver)
+	blockDriver = cmp.Or(s.driver, blockDriver)
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{
 			setup: s, t: t, api: fakeapi.NewWithLog(), path: path, devices: map[string]deviceFunc{}, monitors: map[*machine][]*monitor{},

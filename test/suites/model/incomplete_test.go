@@ -1,0 +1,122 @@
+package model
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	clienttesting "k8s.io/client-go/testing"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+// This file has the fences that have passed their test, and lack something that they need on the day.
+
+const allowLUNReuse = "ha-sidecar.io/allow-lun-reuse"
+
+// forgetAddresses removes what the monitors have reported of a node.
+func (w *world) forgetAddresses(node string) {
+	fakeapi.Edit(w.api, "", node, func(csiNode *storagev1.CSINode) { csiNode.Annotations = nil })
+}
+
+func TestNetworkFenceIsNotSetWithoutTheNodesAddresses(t *testing.T) {
+	for name, flags := range map[string][]string{
+		"by default":                    nil,
+		"with untested fences accepted": {"--require-proof=false"},
+		"with another node's addresses": {"--fence-addresses=n2=192.0.2.3"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := withNetwork
+			s.commonFlags = flags
+			play(t, s, func(w *world) {
+				w.do(func() {
+					w.addWorkload("db-10", "n1", blockDriver) // it is mounted from the node's second address
+					w.forgetAddresses("n1")
+				})
+				w.run(time.Minute)
+				w.wantRefusal(w.forecastOfFence("db-10"), "fenceAddresses")
+
+				w.cut("n1")
+				w.wantOnlyWriter("db-10", "n1")
+			})
+		})
+	}
+}
+
+func TestStatedAddressesSufficeForTheNetworkFence(t *testing.T) {
+	s := withNetwork
+	s.commonFlags = []string{"--fence-addresses=n1=192.0.2.2,n1=198.51.100.2"}
+	play(t, s, func(w *world) {
+		w.do(func() { w.forgetAddresses("n1") })
+		w.cut("n1")
+		w.await("the pod runs elsewhere", 2*time.Minute, w.allRun)
+	})
+}
+
+// denyConfigMaps fails each write of a ConfigMap with an error.
+func denyConfigMaps(err error) func(clienttesting.Action) error {
+	return func(a clienttesting.Action) error {
+		if a.GetResource().Resource == "configmaps" {
+			return err
+		}
+		return nil
+	}
+}
+
+func TestDetachFenceIsNotSetWithoutKeepOff(t *testing.T) {
+	overQuota := apierrors.NewForbidden(v1.Resource("configmaps"), "", errors.New("exceeded quota"))
+	for name, tc := range map[string]struct {
+		// atStart and withFailure break keep-off. Only the former can be forecast.
+		atStart, withFailure func(*world)
+	}{
+		"there is no policy":              {atStart: func(w *world) { w.noKeepOff = true }},
+		"the ConfigMap cannot be created": {atStart: func(w *world) { w.webhook = denyConfigMaps(overQuota) }},
+		"the ConfigMap cannot be changed": {withFailure: func(w *world) { w.webhook = denyConfigMaps(overQuota) }},
+		"a webhook for ConfigMaps fails":  {withFailure: func(w *world) { w.webhook = deniesAll("configmaps") }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := withDetach
+			s.prepare = tc.atStart
+			play(t, s, func(w *world) {
+				w.run(time.Minute)
+				if tc.atStart != nil {
+					w.wantRefusal(w.forecastOfFence("db-1"), allowLUNReuse)
+				} else {
+					w.do(func() { tc.withFailure(w) })
+				}
+
+				w.cut("n1")
+				w.awaitPage(5*time.Minute + scrapeEvery)
+				w.wantOnlyWriter("db-1", "n1")
+				w.wantEvent("db-1", allowLUNReuse)
+
+				w.do(func() {
+					w.noKeepOff = false
+					w.webhook = nil
+				})
+				w.await("the pod runs elsewhere", 2*time.Minute, w.allRun)
+			})
+		})
+	}
+}
+
+func TestDetachNeedsNoKeepOffWhereNoLUNIsAtRisk(t *testing.T) {
+	for name, s := range map[string]setup{
+		"the class accepts the risk": {prepare: func(w *world) { w.annotateClasses(allowLUNReuse, "true") }},
+		"a hypervisor's disk":        {driver: "csi.proxmox.sinextra.dev"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s.detachFence = true
+			s.noPower = true
+			s.noKeepOff = true
+			play(t, s, func(w *world) {
+				w.run(time.Minute)
+				w.cut("n1")
+				w.await("the pod runs elsewhere", 2*time.Minute, w.allRun)
+			})
+		})
+	}
+}
