@@ -31,7 +31,7 @@ const (
 // howNodeCounts is the one rule for which nodes count.
 func howNodeCounts(c *clusterView, name string) counting {
 	node := c.Nodes[name]
-	state := c.stateOf(name)
+	state := c.stateForLimits(name)
 	if state.Phase() == nodestate.Up {
 		return counted
 	}

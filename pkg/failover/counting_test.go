@@ -65,14 +65,14 @@ func TestLastDeadNodeOfAMassFailureWaitsAMinuteAndForNoTrial(t *testing.T) {
 }
 
 func TestForecastOfAMachineThatItsPlatformStops(t *testing.T) {
-	for providerID, want := range map[string]string{"": "Blocked NoFence", "k3s://n1": "Blocked NoFence", "aws:///a/i-1": "Moves MachineOff", "vsphere://1": "Blocked NoFence"} {
+	for providerID, want := range map[string]string{"": "Blocked NoFence", "k3s://n1": "Blocked NoFence", "hcloud://1": "Moves MachineOff", "aws:///a/i-1": "Blocked NoFence", "vsphere://1": "Blocked NoFence"} {
 		w := cluster("policy fence=none")
 		w.nodes["n1"].Spec.ProviderID = providerID
 		pod := w.forecast("n1")[0]
 		if renderOutcome(pod.Stopped) != want || renderOutcome(pod.DeadNode) != "Blocked NoFence" {
 			t.Errorf("%q: %+v, want %s if it is stopped", providerID, pod, want)
 		}
-		if namesValue := strings.Contains(pod.Stopped.Message, "failover.trustShutdownTaint"); namesValue != strings.HasPrefix(providerID, "vsphere") {
+		if namesValue := strings.Contains(pod.Stopped.Message, "failover.trustShutdownTaint"); namesValue != (strings.HasPrefix(providerID, "vsphere") || strings.HasPrefix(providerID, "aws")) {
 			t.Errorf("%q: %s", providerID, pod.Stopped.Message)
 		}
 	}

@@ -42,7 +42,7 @@ func TestRules(t *testing.T) {
 		{"network fence, cluster not known, node off", []string{"policy fence=network", "node n1 not-ready taint=node.kubernetes.io/out-of-service=x:NoExecute", "volume data without-cluster"}, ActionMove, []Code{CodeOutOfService}},
 		{"out of service, but Ready", []string{"policy fence=none", "node n1 taint=node.kubernetes.io/out-of-service=x:NoExecute"}, ActionMove, nil},
 		{"out of service and not Ready", []string{"policy fence=none", "node n1 not-ready taint=node.kubernetes.io/out-of-service=x:NoExecute"}, ActionMove, []Code{CodeOutOfService}},
-		{"shut down, by the cloud", []string{"policy fence=none", "node n1 not-ready taint=node.cloudprovider.kubernetes.io/shutdown:NoSchedule"}, ActionMove, []Code{CodeOutOfService}},
+		{"shut down, by an unknown cloud", []string{"policy fence=none", "node n1 not-ready taint=node.cloudprovider.kubernetes.io/shutdown:NoSchedule"}, ActionRefuse, []Code{CodeNoFence}},
 		{"shut down, and Ready again", []string{"policy fence=none", "node n1 taint=node.cloudprovider.kubernetes.io/shutdown:NoSchedule", "pod db-0 on=n1 uses=data stop=-1h"}, ActionRefuse, []Code{CodeCannotStop}},
 		{"a fence, out of service and not Ready", []string{"node n1 not-ready taint=node.kubernetes.io/out-of-service=x:NoExecute"}, ActionMove, []Code{CodeOutOfService}},
 		{"our own out-of-service taint", []string{"policy fence=none", "node n1 not-ready taint=node.kubernetes.io/out-of-service=ha-sidecar:NoExecute"}, ActionRefuse, []Code{CodeNoFence}},

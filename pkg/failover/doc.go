@@ -20,6 +20,7 @@
 //	storage.go      finds out whether the storage of a failing volume works on another node
 //	node.go         is the plan of one node: its state, its fence, its pods and their moves
 //	escalation.go   escalates from its storage fences to the machine fence
+//	halted.go       needs no fence for the platform's own disks, if the platform reports the machine as stopped
 //	ways.go         applies the rule to those pods, with the facts of reader.go and disks.go
 //	verdict.go      lets only a confirmed failure call for a move
 //	destination.go  keeps the pods that no other node can run (podgroup.go)
@@ -27,6 +28,7 @@
 //	steps.go        lists the checks of a move: stall.go, pauses.go, volumes.go, leftover.go, holds.go and the limits
 //	mounts.go       replaces those checks for pods that cannot mount, which usually stay (mounttimeout.go)
 //	fences.go       orders a machine off, once the fences of sidecars.go have timed out
+//	lostwrites.go   spares a machine that may have acknowledged writes which no other has
 //	reboot.go       offers the machine fence a node that still fails after a storage fence
 //	outlook.go      finds what lies behind the first obstacle of a move, for status
 //	targets.go      hands the plan to hacontroller

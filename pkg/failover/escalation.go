@@ -20,15 +20,30 @@ import (
 // planNode returns the plan of a node. If both kinds of fence apply, it is the plan with the storage fences, and its
 // fallback has the machine fence.
 func planNode(c *clusterView, name string) *nodePlan {
+	state := c.stateOf(name)
 	storage := storageFences(c.Fences)
 	machine := machineFences(c, name)
+
+	var n *nodePlan
 	if len(storage) == 0 || len(machine) == 0 {
-		return newNodePlan(c, name, append(storage, machine...))
+		n = newNodePlan(c, name, state, slices.Concat(storage, machine))
+	} else {
+		n = newNodePlan(c, name, state, storage)
+		n.fallback = newNodePlan(c, name, state, machine)
 	}
 
-	n := newNodePlan(c, name, storage)
-	n.fallback = newNodePlan(c, name, machine)
+	if state.Halted {
+		n.asIfOff = newNodePlan(c, name, state.ForPlatformDisks(), storage)
+	}
 	return n
+}
+
+// stages returns all plans of the node. n may be nil.
+func (n *nodePlan) stages() []*nodePlan {
+	if n == nil {
+		return nil
+	}
+	return slices.DeleteFunc([]*nodePlan{n.asIfOff, n, n.fallback}, func(stage *nodePlan) bool { return stage == nil })
 }
 
 func isMachineFence(offer volume.FenceOffer) bool { return offer.Scope == volume.ScopeMachine }
@@ -96,6 +111,8 @@ func (n *nodePlan) scopeOf(pvs []*v1.PersistentVolume) (widest volume.FenceScope
 // Escalating never cancels the storage fence.
 func (p *planner) planMove(n *nodePlan, cause failure) *plannedMove {
 	switch {
+	case n.leavesAsIfOff(p.clusterView, cause):
+		return p.planMoveWith(n.asIfOff, cause)
 	case n.fallback == nil:
 		return p.planMoveWith(n, cause)
 	case hasSidecar(p.clusterView, cause.key.Handle):

@@ -126,7 +126,7 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 	}
 
 	// Without the backoff, a workload that takes its node down would have one machine after another switched off.
-	if !p.passes(m, checkVeto, ask((*budget.Budget).CheckBackoff)) {
+	if !p.passes(m, checkVeto, checkLostWrites, ask((*budget.Budget).CheckBackoff)) {
 		return
 	}
 
@@ -236,7 +236,7 @@ func (n *nodePlan) explainUntrustedTaint() string {
 	if n.state.OffTaint == "" {
 		return ""
 	}
-	return "Its taint " + n.state.OffTaint + " is not trusted, because the machine may only be suspended. If yours never are, set --trust-shutdown-taint=always (failover.trustShutdownTaint in the chart)"
+	return "Its taint " + n.state.OffTaint + " is not trusted, because the machine may only have hibernated, and would write when it resumes. If yours never do, set --trust-shutdown-taint=always (failover.trustShutdownTaint in the chart)"
 }
 
 // checkAllPauses covers every pod of the node, because Kubernetes moves them all, whatever their drivers.

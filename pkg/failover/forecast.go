@@ -158,7 +158,7 @@ func (f forecaster) plannerAssuming(node string, state nodestate.State, pods []*
 		}
 	}
 
-	p := newPlanner(situation{clusterView: c, limiter: f.limiterWith(node, c.stateOf), releasable: f.actual.releasable})
+	p := newPlanner(situation{clusterView: c, limiter: f.limiterWith(node, c.stateForLimits), releasable: f.actual.releasable})
 	p.reserved = slices.Clip(f.actual.reserved)
 	return p
 }
@@ -196,7 +196,7 @@ func planPods(p *planner, n *nodePlan, pods []*podView) map[*v1.Pod]outcome {
 // take the destination of one that waits.
 func planPastDelays(p *planner, n *nodePlan, outcomes map[*v1.Pod]outcome) {
 	delayed := slices.DeleteFunc(slices.Clone(n.pods), func(pod *podView) bool { return outcomes[pod.pod].result != status.Delayed })
-	for each := n; each != nil; each = each.fallback {
+	for _, each := range n.stages() {
 		for _, pod := range delayed {
 			each.viewOf(pod.pod).placed = false
 		}

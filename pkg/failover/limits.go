@@ -23,7 +23,7 @@ func observe(c *clusterView) budget.Observation {
 		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), JustReturned: countJustReturned(c), Excluded: findExcluded(c), Silent: c.Evidence.Silent,
 		Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c), StorageMayBeDown: findFailingStorage(c), Hanging: findHanging(c),
 		Reconnecting: c.Evidence.Reconnecting,
-		Present:      findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateOf, UsersOf: userFinder(c),
+		Present:      findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateForLimits, UsersOf: userFinder(c),
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(c.holds)) {

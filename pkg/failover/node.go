@@ -29,6 +29,8 @@ type nodePlan struct {
 
 	// fallback is the plan with the machine fence, if the node has both kinds of fence. Otherwise it is nil.
 	fallback *nodePlan
+	// asIfOff is the plan in which the machine is off, if it is halted. Otherwise it is nil.
+	asIfOff *nodePlan
 	// storageRefusal is why the node's storage fence is not used. Only a fallback has one.
 	storageRefusal move.Finding
 	// pods are the pods that occupy the node, sorted by namespace and name.
@@ -47,6 +49,9 @@ type nodePlan struct {
 	// lostStorage is true if the node responds but has lost all volumes behind such a fence, which may then be used.
 	lostStorage bool
 
+	// writesAtRisk is a volume that could lose acknowledged writes if the machine were switched off, or nil.
+	writesAtRisk *v1.PersistentVolume
+
 	// moves are in the order in which they were planned.
 	moves []*plannedMove
 
@@ -57,9 +62,9 @@ type nodePlan struct {
 	order move.MachineOrder
 }
 
-func newNodePlan(c *clusterView, name string, fences []volume.FenceOffer) *nodePlan {
+func newNodePlan(c *clusterView, name string, state nodestate.State, fences []volume.FenceOffer) *nodePlan {
 	n := &nodePlan{
-		name: name, object: c.Nodes[name], state: c.stateOf(name), fences: fences,
+		name: name, object: c.Nodes[name], state: state, fences: fences,
 		pods: c.podsOn(name), users: map[string][]*podView{}, attachments: c.attachmentsOn(name), latest: map[string]*plannedMove{},
 	}
 	n.joinOwnedPods(c)
@@ -85,6 +90,11 @@ func newNodePlan(c *clusterView, name string, fences []volume.FenceOffer) *nodeP
 	n.subject = move.Subject{Node: name, Sidecar: !c.drivers.IsCluster(), NodeDeleted: n.state.Deleted(), SharedDisk: slices.ContainsFunc(n.pods, (*podView).scatters)}
 	if !n.state.Responds() && n.state.ShowsLife && c.Memory.Breaker.Open {
 		n.subject.Spared = "it still answers while several nodes fail, so its pods probably work"
+	}
+
+	n.writesAtRisk = n.findWritesAtRisk(c)
+	if n.writesAtRisk != nil {
+		n.subject.Spared = describeLoss(n.writesAtRisk)
 	}
 	return n
 }

@@ -39,6 +39,7 @@ func (o snapshotObjects) StatefulSet(name types.NamespacedName) *appsv1.Stateful
 }
 
 func (o snapshotObjects) Volume(name string) *v1.PersistentVolume   { return o.c.Volumes[name] }
+func (o snapshotObjects) CSINode(name string) *storagev1.CSINode    { return o.c.CSINodes[name] }
 func (o snapshotObjects) Class(name string) *storagev1.StorageClass { return o.c.Classes[name] }
 func (o snapshotObjects) Namespace(name string) *v1.Namespace       { return o.c.Namespaces[name] }
 func (o snapshotObjects) Users(pv *v1.PersistentVolume) []*v1.Pod   { return o.c.podsOf(pv) }

@@ -23,7 +23,7 @@ func (c *Controller) enforced() plan {
 
 // movesOn returns the moves of a node, allowed or not.
 func (p plan) movesOn(node string) (moves []*plannedMove) {
-	for n := p.nodes[node]; n != nil; n = n.fallback {
+	for _, n := range p.nodes[node].stages() {
 		moves = append(moves, n.moves...)
 	}
 	return moves

@@ -129,8 +129,7 @@ func WithInformerFactory(f informers.SharedInformerFactory) Option {
 
 // WithStrictScope checks each pod again, live. It never touches mirror pods, pods of a DaemonSet, pods that
 // have opted out and, unless they are annotated ha-sidecar.io/allow-ownerless, pods without a controller.
-// One such pod among the targets vetoes its whole closure. Pods that can write beyond the targets' volumes
-// are not deleted behind a fence.
+// One such pod among the targets vetoes its whole closure.
 func WithStrictScope() Option {
 	return func(hac *HAController) { hac.strict = true }
 }

@@ -194,12 +194,9 @@ func TestLeftoverAttachmentIsFenced_B6(t *testing.T) {
 func TestPoweredOffNodeNeedsNoFence(t *testing.T) {
 	for _, ready := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			off := func(n *v1.Node) {
-				n.Spec.Taints = append(n.Spec.Taints, v1.Taint{Key: "node.cloudprovider.kubernetes.io/shutdown", Effect: v1.TaintEffectNoSchedule})
-			}
 			pod := aPod("p", "a")
 			pod.Finalizers = []string{"example.com/does-not-stop"}
-			s := newFixture(t, aNode(ready, off), []string{"a"}, pod)
+			s := newFixture(t, aNode(ready, shutDown), []string{"a"}, pod)
 			s.start()
 			s.signal("a")
 			advance(DefaultEvictDeadline)

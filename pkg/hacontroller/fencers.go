@@ -25,7 +25,8 @@ type Fencer interface {
 }
 
 // WithFence sets the storage fence of the attacher's driver, in place of an earlier one. Without a fence, pods on a
-// failed node are moved only if its machine is off, and pods on a Ready node are only evicted.
+// failed node are moved only if its machine is off, and pods on a Ready node are only evicted. A pod that can write
+// beyond the targets' volumes is not deleted behind a fence, unless it is annotated ha-sidecar.io/allow-unsafe-volumes.
 //
 // scope is volume.ScopeVolume or volume.ScopeDriver. The latter is used only on failed nodes and for targets with
 // LostStorage. Its Unfence must succeed before pods may use the node again.

@@ -11,11 +11,15 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
+// shutDown stops the machine on a platform that cannot hibernate it.
 func shutDown(n *v1.Node) {
+	n.Spec.ProviderID = "hcloud://1"
 	n.Spec.Taints = append(n.Spec.Taints, v1.Taint{Key: "node.cloudprovider.kubernetes.io/shutdown", Effect: v1.TaintEffectNoSchedule})
 }
 
@@ -115,9 +119,10 @@ func TestEventsClaimNoFenceWhereNoneIsDeclared(t *testing.T) {
 
 func onVSphere(n *v1.Node) { n.Spec.ProviderID = "vsphere://4237a1f0" }
 
-// vSphere sets the shutdown taint for a suspended machine too.
+// Most platforms set the shutdown taint for a machine that has hibernated too.
 func TestShutdownTaintCountsOnlyWhereItIsTrusted(t *testing.T) {
-	elsewhere := func(n *v1.Node) { n.Spec.ProviderID = "aws:///eu-west-1a/i-0abc" }
+	on := func(providerID string) func(*v1.Node) { return func(n *v1.Node) { n.Spec.ProviderID = providerID } }
+	elsewhere := on("openstack:///4237a1f0")
 	outOfService := func(n *v1.Node) {
 		n.Spec.Taints = append(n.Spec.Taints, v1.Taint{Key: v1.TaintNodeOutOfService, Effect: v1.TaintEffectNoExecute})
 	}
@@ -126,16 +131,45 @@ func TestShutdownTaintCountsOnlyWhereItIsTrusted(t *testing.T) {
 		trust volume.ShutdownTrust
 		stays bool
 	}{
-		"by default":                {elsewhere, "", false},
-		"by default, on vSphere":    {onVSphere, "", true},
-		"auto, on vSphere":          {onVSphere, volume.TrustShutdownAuto, true},
-		"always, on vSphere":        {onVSphere, volume.TrustShutdownAlways, false},
-		"never":                     {elsewhere, volume.TrustShutdownNever, true},
-		"never, but out of service": {outOfService, volume.TrustShutdownNever, false},
+		"by default":                         {elsewhere, "", false},
+		"by default, on vSphere":             {onVSphere, "", true},
+		"by default, on AWS":                 {on("aws:///eu-west-1a/i-0abc"), "", true},
+		"by default, on an unknown platform": {on("other://1"), "", true},
+		"auto, on vSphere":                   {onVSphere, volume.TrustShutdownAuto, true},
+		"always, on vSphere":                 {onVSphere, volume.TrustShutdownAlways, false},
+		"never":                              {elsewhere, volume.TrustShutdownNever, true},
+		"never, but out of service":          {outOfService, volume.TrustShutdownNever, false},
 	} {
 		runCase(t, name, func(t *testing.T) {
 			s := newFixture(t, aNode(false, shutDown, tc.node), []string{"a"}, aPod("p", "a"))
 			s.start(WithShutdownTrust(tc.trust))
+			s.signal("a")
+			advance(time.Minute)
+			s.exists("p", tc.stays)
+		})
+	}
+}
+
+func TestHaltedMachineIsOffOnlyForItsPlatformsDisks(t *testing.T) {
+	const ebs = "ebs.csi.aws.com"
+	for name, tc := range map[string]struct {
+		driver string
+		pod    *v1.Pod
+		stays  bool
+	}{
+		"a disk of AWS":                 {ebs, aPod("p", "a"), false},
+		"a disk of other storage":       {driver, aPod("p", "a"), true},
+		"a disk of AWS, and a hostPath": {ebs, withHostPath(aPod("p", "a")), true},
+	} {
+		runCase(t, name, func(t *testing.T) {
+			onAWS := func(n *v1.Node) { n.Spec.ProviderID = "aws:///eu-west-1a/i-0abc" }
+			s := newFixture(t, aNode(false, shutDown, onAWS), []string{"a"}, tc.pod)
+			fakeapi.Edit(s.client, "", "a", func(pv *v1.PersistentVolume) {
+				pv.Spec.CSI.Driver = tc.driver
+				pv.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}
+			})
+			fakeapi.Edit(s.client, "", "va-a-n1", func(va *storagev1.VolumeAttachment) { va.Spec.Attacher = tc.driver })
+			s.start(WithAttacherName(tc.driver))
 			s.signal("a")
 			advance(time.Minute)
 			s.exists("p", tc.stays)

@@ -54,10 +54,10 @@ func (hac *HAController) applyRule(op *operation, l *live, stuck bool) Reason {
 	for _, t := range op.targets {
 		pods.Unfenced = cmp.Or(pods.Unfenced, t.NoFence)
 	}
+
+	// A fence leaves the pod running, so it and its successor would both write any volume that the fence does not cover.
 	for _, pod := range op.pods {
-		if hac.strict {
-			pods.Unfenced = cmp.Or(pods.Unfenced, hac.unfenced(pod, op, l))
-		}
+		pods.Unfenced = cmp.Or(pods.Unfenced, hac.unfenced(pod, op, l))
 	}
 
 	_, objection := move.Choose(hac.describeNode(op, l), pods)
@@ -117,7 +117,31 @@ func (hac *HAController) whyOff(op *operation, l *live) string {
 
 	// A user may delete the Node of a machine that runs, and its pods go on writing.
 	trust := nodestate.Trust{Shutdown: hac.trustShutdown, Deletion: hac.trustDeletion && !op.progress.nodeResponded}
-	return nodestate.Of(l.node, l.heartbeat, trust).Off
+	state := nodestate.Of(l.node, l.heartbeat, trust)
+	if state.Halted && hac.hasOnlyPlatformDisks(op, l) {
+		state = state.ForPlatformDisks()
+	}
+	return state.Off
+}
+
+// hasOnlyPlatformDisks reports whether an operation's volumes are all disks of the node's own platform, and its pods
+// write nothing else.
+func (hac *HAController) hasOnlyPlatformDisks(op *operation, l *live) bool {
+	for _, name := range op.pvs {
+		pv, _ := hac.caches.pvLister.Get(name) // nil if it is missing
+		if !move.IsPlatformDisk(pv, l.node) {
+			return false
+		}
+	}
+
+	for _, owner := range op.pods {
+		for _, pod := range l.withOwned(owner) {
+			if !move.WritesOnlyPlatformDisks(pod, hac.claimsOf(pod, op, l), l.node) {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // claimsOf resolves the claims of a pod. Only the operation's attached volumes would be behind its fence, and

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
 func withHostPath(pod *v1.Pod) *v1.Pod {
@@ -174,6 +175,40 @@ func TestDeletedNodeIsOffOnlyIfItHadFailedAndThatIsTrusted(t *testing.T) {
 			if !tc.stays {
 				s.wantMessage("ForceDeleted p ", "since its Node was deleted")
 			}
+		})
+	}
+}
+
+func TestLibraryWithAFencerLeavesAPodThatWritesBeyondTheFence(t *testing.T) {
+	withSource := func(source v1.VolumeSource) *v1.Pod {
+		pod := aPod("p", "a")
+		pod.Spec.Volumes = append(pod.Spec.Volumes, v1.Volume{Name: "other", VolumeSource: source})
+		pod.Spec.Containers = []v1.Container{{VolumeMounts: []v1.VolumeMount{{Name: "other"}}}}
+		return pod
+	}
+	share := v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "claim-b"}}
+	allowed := withSource(share)
+	allowed.Annotations = map[string]string{volume.AnnotationAllowUnsafe: "true"}
+
+	for name, tc := range map[string]struct {
+		pod   *v1.Pod
+		stays bool
+	}{
+		"another driver's share":  {withSource(share), true},
+		"an inline share":         {withSource(v1.VolumeSource{NFS: &v1.NFSVolumeSource{Server: "nas"}}), true},
+		"a hostPath":              {withHostPath(aPod("p", "a")), true},
+		"an emptyDir":             {withSource(v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{}}), false},
+		"two writers are allowed": {allowed, false},
+	} {
+		runCase(t, name, func(t *testing.T) {
+			s := newFixture(t, aNode(false), []string{"a"}, tc.pod)
+			s.client.Add(aVolume("b")...)
+			fakeapi.Edit(s.client, "", "b", func(pv *v1.PersistentVolume) { pv.Spec.CSI.Driver = "nfs.csi.k8s.io" })
+
+			s.cluster.start(WithAttacherName(driver), WithTargets(s.targets), WithFencer(s.fencer))
+			s.signal("a")
+			advance(10 * time.Minute)
+			s.exists("p", tc.stays)
 		})
 	}
 }

@@ -126,6 +126,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 		volumes := m.states.report(now)
 		m.metrics.failing.Set(float64(countFailing(volumes)))
 		m.reports.set(volumes)
+		m.reports.setDisks(m.states.disks(m.cfg.Drivers))
 		for waiting := true; waiting; {
 			select {
 			case <-ctx.Done():

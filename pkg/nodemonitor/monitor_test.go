@@ -3,6 +3,7 @@ package nodemonitor
 import (
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -48,6 +49,22 @@ func TestReportNamesNetworkFilesystems(t *testing.T) {
 		s.wantVolumes("after the failure", failingReport(&onNetwork, "a", "c"), failingReport(&onDisk, "b"))
 		if short := withoutMessages(s.report()).Volumes; !short[0].Condition.OnNetwork || !short[1].Condition.OnDisk {
 			t.Error("a report that is shortened loses it")
+		}
+	})
+}
+
+func TestReportNamesTheDisksThatWork(t *testing.T) {
+	run(t, []volume.Handle{"a", "b"}, func(s *fixture) {
+		s.set(func() { s.fsTypes = map[volume.Handle]string{"a": "nfs4", "b": "ext4"} })
+		s.sleep(holdPollWindow + time.Minute)
+		if got, want := s.report().Disks, []string{volume.DiskID(driver, "b")}; !slices.Equal(got, want) {
+			t.Errorf("the disks are %q, want %q", got, want)
+		}
+
+		s.client.ClearActions()
+		s.sleep(time.Hour)
+		if actions := s.client.Actions(); len(actions) > 0 {
+			t.Errorf("requests while nothing has changed: %v", actions)
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
@@ -32,7 +33,7 @@ const (
 )
 
 // reporter writes the reports in its own goroutine, so that checks continue during an API server
-// outage. It makes no requests while all volumes are healthy.
+// outage. While all volumes are healthy, it writes only when the node has a new disk.
 type reporter struct {
 	cfg     Config
 	metrics *monitorMetrics
@@ -41,8 +42,9 @@ type reporter struct {
 	changed chan struct{}
 
 	mu sync.Mutex
-	// volumes and network are the desired report.
+	// volumes, disks and network are the desired report.
 	volumes []volume.VolumeReport
+	disks   []string
 	network *volume.NodeNetwork
 	// holdAt is when to read the node's hold next, or zero. Polling continues until holdUntil even without
 	// a hold.
@@ -88,6 +90,16 @@ func (r *reporter) set(volumes []volume.VolumeReport) {
 	defer r.mu.Unlock()
 	if !reflect.DeepEqual(r.volumes, volumes) {
 		r.volumes = volumes
+		runner.Signal(r.changed)
+	}
+}
+
+// setDisks replaces the disks if there is a new one. That a disk has left is not worth a write.
+func (r *reporter) setDisks(disks []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !sets.New(r.disks...).HasAll(disks...) {
+		r.disks = disks
 		runner.Signal(r.changed)
 	}
 }
@@ -163,13 +175,13 @@ func (r *reporter) step(ctx context.Context) (pause time.Duration, err error) {
 	// Report the volumes even if the hold cannot be read.
 	holdErr := r.checkHold(ctx)
 	r.mu.Lock()
-	report := volume.NodeReport{Interval: metav1.Duration{Duration: r.cfg.Interval}, Pod: r.cfg.Pod, Volumes: r.volumes, Clean: r.clean, NotClean: r.notClean, Network: r.network}
+	report := volume.NodeReport{Interval: metav1.Duration{Duration: r.cfg.Interval}, Pod: r.cfg.Pod, Volumes: r.volumes, Disks: r.disks, Clean: r.clean, NotClean: r.notClean, Network: r.network}
 	holdAt := r.holdAt
 	r.mu.Unlock()
 	failing := countFailing(report.Volumes) > 0
 	now := r.cfg.Clock.Now()
 	same := reflect.DeepEqual(report.Volumes, r.written.Volumes) && reflect.DeepEqual(report.Clean, r.written.Clean) &&
-		slices.Equal(report.NotClean, r.written.NotClean) && reflect.DeepEqual(report.Network, r.written.Network)
+		slices.Equal(report.NotClean, r.written.NotClean) && reflect.DeepEqual(report.Network, r.written.Network) && slices.Equal(report.Disks, r.written.Disks)
 	unwritten := r.writtenAt.IsZero() || !same
 	refreshDue := failing && now.Sub(r.writtenAt) >= refreshInterval
 	if unwritten || refreshDue {

@@ -236,6 +236,22 @@ func (v *volumeState) recovered(now time.Time) bool {
 	return !v.recoveredAt.IsZero() && now.Sub(v.recoveredAt) < keepRecovered
 }
 
+func (v *volumeState) isOnDisk() bool {
+	return slices.ContainsFunc(v.targets, func(t target) bool { return t.mount != nil && move.IsDiskFilesystem(t.mount.FSType) })
+}
+
+// disks returns the value of NodeReport.Disks. A PersistentVolume need not name its filesystem, and a node that has died
+// can no longer be asked.
+func (s *states) disks(drivers volume.Drivers) (ids []string) {
+	for handle, v := range s.volumes {
+		if v.isOnDisk() {
+			ids = append(ids, volume.DiskID(drivers.Split(handle)))
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
 // report lists the volumes that fail, or have recovered lately, by condition.
 func (s *states) report(now time.Time) (reports []volume.VolumeReport) {
 	byCondition := map[volume.Condition][]volume.Handle{}
@@ -245,7 +261,7 @@ func (s *states) report(now time.Time) (reports []volume.VolumeReport) {
 		case v.condition != nil:
 			c := *v.condition
 			c.OnNetwork = slices.ContainsFunc(v.targets, func(t target) bool { return t.mount != nil && move.IsNetworkFilesystem(t.mount.FSType) })
-			c.OnDisk = slices.ContainsFunc(v.targets, func(t target) bool { return t.mount != nil && move.IsDiskFilesystem(t.mount.FSType) })
+			c.OnDisk = v.isOnDisk()
 			byCondition[c] = append(byCondition[c], handle)
 		case v.recovered(now):
 			recovered = append(recovered, handle)

@@ -15,6 +15,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/util/sets"
 	corelisters "k8s.io/client-go/listers/core/v1"
+	storagelisters "k8s.io/client-go/listers/storage/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 
@@ -57,6 +58,7 @@ type Controller struct {
 	nodesByIdentifier kube.Index[v1.Node]
 	podsByNode        kube.Index[v1.Pod]
 	attachmentsByNode kube.Index[storagev1.VolumeAttachment]
+	csiNodes          storagelisters.CSINodeLister
 	synced            []cache.InformerSynced
 
 	// file is the last good content of Config.File. fileChanged signals a new one.
@@ -113,7 +115,9 @@ func New(cfg Config) (*Controller, error) {
 	}
 	volumes := cfg.Informers.Core().V1().PersistentVolumes()
 	c.volumes = volumes.Lister()
-	c.synced = append(c.synced, volumes.Informer().HasSynced)
+	csiNodes := cfg.Informers.Storage().V1().CSINodes()
+	c.csiNodes = csiNodes.Lister()
+	c.synced = append(c.synced, volumes.Informer().HasSynced, csiNodes.Informer().HasSynced)
 
 	c.syncing = semaphore.NewWeighted(1)
 	c.offCountChanged = make(chan struct{}, 1)

@@ -56,14 +56,13 @@ func (f *file) manualStopErasesDisks(node *v1.Node) bool {
 	return !isStated && localdisks.ErasedByPlatform(node)
 }
 
-// describeLoss names the data that a node loses with its disks, or returns "".
-func describeLoss(volumes localdisks.Volumes, node *v1.Node) string {
-	names := volumes.LocalTo(node)
-	if len(names) == 0 {
+// describeLoss says that a node would lose data with its disks, and how to accept that. It returns "" if data is empty.
+func describeLoss(node *v1.Node, data string) string {
+	if data == "" {
 		return ""
 	}
 	if group := catalog.GroupOf(node); group.TerminatesStopped {
-		return fmt.Sprintf("%s would terminate it with its disks once it is stopped, and it has local PersistentVolumes (%s); in its entry, set localDisks: expendable to accept that", group.Name, listNames(names))
+		return fmt.Sprintf("%s would terminate it with its disks once it is stopped, and they have %s; in its entry, set localDisks: expendable to accept that", group.Name, data)
 	}
-	return fmt.Sprintf("stopping it erases its local disks, and it has local PersistentVolumes (%s); in its entry, set localDisks: expendable to accept that, or localDisks: kept if they survive a stop", listNames(names))
+	return fmt.Sprintf("stopping it erases its local disks, which have %s; in its entry, set localDisks: expendable to accept that, or localDisks: kept if they survive a stop", data)
 }

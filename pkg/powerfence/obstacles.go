@@ -86,7 +86,8 @@ func (c *Controller) harmFinder(f *file, nodes []*v1.Node) func(*v1.Node) string
 	return func(node *v1.Node) string {
 		why := plane.WhyNeeded(node.Name)
 		if why == "" && f.erasesDisks(node) {
-			return describeLoss(pinned(), node)
+			csiNode, _ := c.csiNodes.Get(node.Name) // nil if it is missing
+			return describeLoss(node, localdisks.Describe(node, csiNode, c.podsByNode(node.Name), pinned()))
 		}
 		return why
 	}

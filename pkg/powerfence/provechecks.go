@@ -8,6 +8,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
@@ -27,7 +28,11 @@ func (p Proof) checkNode(ctx context.Context, f *file, node *v1.Node) error {
 	}
 	nodes := pointersTo(list.Items)
 
-	harm, err := p.findHarm(ctx, f, node, nodes)
+	pods, err := p.listPodsOf(ctx, node)
+	if err != nil {
+		return err
+	}
+	harm, err := p.findHarm(ctx, f, node, nodes, pods)
 	if err != nil {
 		return err
 	}
@@ -43,10 +48,6 @@ func (p Proof) checkNode(ctx context.Context, f *file, node *v1.Node) error {
 		return fmt.Errorf("node %s is not cordoned: %s", node.Name, drain)
 	}
 
-	pods, err := p.listPodsOf(ctx, node)
-	if err != nil {
-		return err
-	}
 	for _, pod := range pods {
 		if wouldLoseData(f, node, pod) {
 			return fmt.Errorf("node %s is not switched off: stopping it erases its local disks, and pod %s has opted out; test another node, or set localDisks in its entry", node.Name, move.PodName(pod))
@@ -95,8 +96,8 @@ func wouldLoseData(f *file, node *v1.Node, pod *v1.Pod) bool {
 	return move.CheckOwnScope(pod).Reason != "" && f.erasesDisks(node)
 }
 
-// findHarm describes what else would be lost with the machine, or returns "".
-func (p Proof) findHarm(ctx context.Context, f *file, node *v1.Node, nodes []*v1.Node) (string, error) {
+// findHarm describes what else would be lost with the machine, or returns "". ownPods are from listPodsOf.
+func (p Proof) findHarm(ctx context.Context, f *file, node *v1.Node, nodes []*v1.Node, ownPods []*v1.Pod) (string, error) {
 	var pods []*v1.Pod
 	for _, namespace := range kube.ControlPlaneNamespaces {
 		list, err := p.Client.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
@@ -115,7 +116,11 @@ func (p Proof) findHarm(ctx context.Context, f *file, node *v1.Node, nodes []*v1
 	if err != nil {
 		return "", fmt.Errorf("listing the PersistentVolumes: %w", err)
 	}
-	return describeLoss(localdisks.Index(pointersTo(volumes.Items)), node), nil
+	csiNode, err := p.Client.StorageV1().CSINodes().Get(ctx, node.Name, metav1.GetOptions{})
+	if err != nil && !apierrors.IsNotFound(err) {
+		return "", fmt.Errorf("reading CSINode %s: %w", node.Name, err)
+	}
+	return describeLoss(node, localdisks.Describe(node, csiNode, ownPods, localdisks.Index(pointersTo(volumes.Items)))), nil
 }
 
 // hasFreshLease reports whether a node has renewed its Lease lately. One that has just failed stays Ready for most of a

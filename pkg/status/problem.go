@@ -76,7 +76,6 @@ const (
 	AddonsLeaseLong      = "AddonsLeaseLong"
 	FenceHitsCephDaemons = "FenceHitsCephDaemons"
 
-	MoveLosesWrites    = "MoveLosesWrites"
 	WebhookUnchecked   = "WebhookUnchecked"
 	DNSOnOneNode       = "DNSOnOneNode"
 	ShutdownNotTrusted = "ShutdownNotTrusted"

@@ -1,10 +1,13 @@
 package volume
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"strings"
 
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
@@ -21,6 +24,9 @@ type NodeReport struct {
 	Pod string `json:"pod,omitempty"`
 	// Volumes are failing, or have recently recovered.
 	Volumes []VolumeReport `json:"volumes,omitempty"`
+	// Disks has the DiskID of each volume that is mounted with a filesystem for one node, such as ext4. It may also have
+	// some that have left the node.
+	Disks []string `json:"disks,omitempty"`
 	// Clean are fenced volumes of which nothing is left on the node.
 	Clean []CleanVolume `json:"clean,omitempty"`
 	// NotClean are the other fenced volumes. It is for people: no decision depends on it.
@@ -81,6 +87,29 @@ func ParseNodeReport(value string) (NodeReport, error) {
 		}
 	}
 	return r, nil
+}
+
+// NodeReportsOf returns the readable reports of all node monitors on a CSINode, which may be nil.
+func NodeReportsOf(csiNode *storagev1.CSINode) (reports []NodeReport) {
+	if csiNode == nil {
+		return nil
+	}
+
+	for key, value := range csiNode.Annotations {
+		if !strings.HasPrefix(key, NodeReportKey("")) {
+			continue
+		}
+		if report, err := ParseNodeReport(value); err == nil {
+			reports = append(reports, report)
+		}
+	}
+	return reports
+}
+
+// DiskID stands for a volume in NodeReport.Disks. It is a hash, because a node can have a thousand volumes with long IDs.
+func DiskID(driver, volumeID string) string {
+	sum := sha256.Sum256([]byte(driver + handleSeparator + volumeID))
+	return hex.EncodeToString(sum[:6])
 }
 
 // cutText returns the whole characters within the first limit bytes of s.

@@ -5,7 +5,8 @@ package volume
 type ShutdownTrust string
 
 const (
-	// TrustShutdownAuto trusts the taint except on vSphere, which also sets it for a suspended machine.
+	// TrustShutdownAuto trusts the taint on the platforms that cannot hibernate a machine, and elsewhere for a pod
+	// that writes only the platform's own disks.
 	TrustShutdownAuto ShutdownTrust = "auto"
 	// TrustShutdownAlways trusts the taint on every node.
 	TrustShutdownAlways ShutdownTrust = "always"

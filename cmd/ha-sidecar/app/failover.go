@@ -61,7 +61,7 @@ func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&f.EvictDeadline, "evict-deadline", f.EvictDeadline, "how long evicted pods on a Ready node may take to stop")
 	fs.DurationVar(&f.EvictGraceMax, "evict-grace-max", f.EvictGraceMax, "longest grace period of evicted pods")
 	fs.StringVar(&f.NodeFailure, "node-failure", f.NodeFailure, "how a failed node is detected: notready or lease")
-	fs.StringVar((*string)(&f.Policy.TrustShutdown), "trust-shutdown-taint", string(f.Policy.TrustShutdown), "whether the cloud's shutdown taint means off: auto (not on vSphere), always or never")
+	fs.StringVar((*string)(&f.Policy.TrustShutdown), "trust-shutdown-taint", string(f.Policy.TrustShutdown), "whether the cloud's shutdown taint means off: auto (unless the machine may resume and write), always or never")
 	fs.BoolVar(&f.Policy.TrustNodeDeletion, "trust-node-deletion", f.Policy.TrustNodeDeletion, "a Node that is deleted while it is not Ready counts as off")
 	fs.DurationVar(&f.ReconnectTimeout, "reconnect-timeout", f.ReconnectTimeout, "wait after Ready is Unknown for a node whose machine still answers")
 	fs.DurationVar(&f.Policy.MaintenanceTimeout, "maintenance-timeout", f.Policy.MaintenanceTimeout, "how long pods wait for a cordoned node that is down")

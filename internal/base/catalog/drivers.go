@@ -55,7 +55,7 @@ type Driver struct {
 	OwnFailover string
 	// TurnOn says how to turn OwnFailover on, if it is off by default.
 	TurnOn string
-	// Loses says which acknowledged writes any move can lose.
+	// Loses says which acknowledged writes a move can lose after a partition. The power fence then spares a silent machine.
 	Loses string
 	// Run says what of the storage has run. Without it, only sources and manuals were read.
 	Run string
@@ -168,7 +168,11 @@ func (d Driver) OwnFailoverAdvice() string {
 	if d.TurnOn == "" {
 		return ""
 	}
-	return d.Title + "'s own failover is off by default: if you have not yet, " + d.TurnOn
+	advice := "or turn on " + d.Title + "'s own failover, which is off by default: " + d.TurnOn
+	if d.Loses != "" {
+		advice += "; after a partition it loses " + d.Loses
+	}
+	return advice
 }
 
 // MayAttachAgain reports whether an attacher with a stale cache could give a volume back to the node that has lost it.

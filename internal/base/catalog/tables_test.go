@@ -23,7 +23,7 @@ func (d Driver) afterHang() string {
 	case d.Local:
 		return "**Pods stay** with their data."
 	case d.Loses != "":
-		return "Pods move by power, and **lose " + d.Loses + "**."
+		return "**Pods stay** while the machine is silent and has power, unless you [accept the loss](longhorn.md#a-move-can-lose-writes) of " + d.Loses + "."
 	case d.fenceName() == "":
 		return "Pods move by power."
 	case d.Platform != nil && d.Platform.Agent == "":
@@ -41,7 +41,7 @@ func (d Driver) afterPulledCord() string {
 	case d.Platform != nil:
 		return "**Pods may wait:** " + d.Platform.DeadHost
 	case d.TurnOn != "":
-		return "Left to " + d.OwnFailover + ", which is off by default, so **[turn it on](" + strings.ToLower(d.Title) + ".md)**."
+		return "Left to " + d.OwnFailover + ", which is off by default, and [can lose writes](" + strings.ToLower(d.Title) + ".md)."
 	case d.OwnFailover != "":
 		return "Left to " + d.OwnFailover + ", so **keep that on**."
 	case d.fenceName() == "":

@@ -54,6 +54,10 @@ func (o *liveObjects) Driver(name string) *storagev1.CSIDriver {
 	return get(o, o.client.StorageV1().CSIDrivers().Get, name)
 }
 
+func (o *liveObjects) CSINode(name string) *storagev1.CSINode {
+	return get(o, o.client.StorageV1().CSINodes().Get, name)
+}
+
 func (o *liveObjects) StatefulSet(name types.NamespacedName) *appsv1.StatefulSet {
 	return get(o, o.client.AppsV1().StatefulSets(name.Namespace).Get, name.Name)
 }

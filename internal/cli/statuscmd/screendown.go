@@ -21,7 +21,7 @@ var urgentProblems = []string{
 	status.NoLeader, status.Unreachable, status.NoEndpoint, status.TooOld, status.LeaseBlocked, status.DriverNotReady,
 	status.AttacherDown, status.WebhookDown, status.AddonsDown, status.MissingPermission, status.PowerTestUnfinished, status.DownUnread,
 	status.PowerWrongMachine, status.PowerTestFailed, status.FenceTestFailed, status.FenceAddressAssumed,
-	status.KeepOffNotInForce, status.FenceHitsCephDaemons, status.MoveLosesWrites,
+	status.KeepOffNotInForce, status.FenceHitsCephDaemons,
 }
 
 // mayNeedUser reports whether an outage is not known to end by itself.

@@ -19,7 +19,7 @@ func attacherThatHangs() []status.Report {
 	r.Instance.Waits = []status.Wait{{Node: o.Node, Reason: o.Reason, LastError: o.LastError, Since: o.Since, Deadline: o.Since}}
 	r.Instance.Problems = []status.Problem{
 		{Code: status.WaitOverdue, Message: survey.OverdueClause(o.Reason, o.Node) + ": " + o.LastError},
-		{Code: status.MoveLosesWrites, Warning: true},
+		{Code: status.KeepOffNotInForce, Warning: true},
 		{Code: status.UnknownAnnotation, Warning: true},
 		{Code: status.AttacherDown, Message: "the attacher has no ready pod", Remedy: "check its pods in namespace ceph-csi"},
 	}
@@ -53,7 +53,7 @@ func TestOnePodThatIsDownTakesTwelveLines(t *testing.T) {
 	r.Instance.Outages = append(r.Instance.Outages, status.Outage{Namespace: "kafka", Name: "broker-0"})
 	newFixture(t).install(r)
 	got := run(t, "status")
-	got.want(t, exitUnprotected, o.Remedy, o.Command, "Next: a trial", "AttacherDown", "MoveLosesWrites", "other namespaces", "!No action")
+	got.want(t, exitUnprotected, o.Remedy, o.Command, "Next: a trial", "AttacherDown", "KeepOffNotInForce", "other namespaces", "!No action")
 	if strings.Count(got.stdout, "\n") > 12 || strings.Count(got.stdout, "refuses the login") != 1 {
 		t.Errorf("want at most 12 lines, and the error once:\n%s", got.stdout)
 	}

@@ -60,19 +60,11 @@ func Of(node *v1.Node, csiNode *storagev1.CSINode, stated Stated, published Clie
 
 // reportedNetworks returns what the node monitors of all drivers report, since they see the same interfaces.
 func reportedNetworks(csiNode *storagev1.CSINode) (networks []*volume.NodeNetwork) {
-	if csiNode == nil {
-		return nil
-	}
-
-	for key, value := range csiNode.Annotations {
-		if !strings.HasPrefix(key, volume.NodeReportKey("")) {
-			continue
-		}
-		if report, err := volume.ParseNodeReport(value); err == nil && report.Network != nil {
+	for _, report := range volume.NodeReportsOf(csiNode) {
+		if report.Network != nil {
 			networks = append(networks, report.Network)
 		}
 	}
-
 	return networks
 }
 

@@ -23,6 +23,7 @@ type cachedObjects struct {
 	volumes      corelisters.PersistentVolumeLister
 	namespaces   corelisters.NamespaceLister
 	csiDrivers   storagelisters.CSIDriverLister
+	csiNodes     storagelisters.CSINodeLister
 	classes      storagelisters.StorageClassLister
 	statefulSets cache.Store
 	podsOfClaim  kube.Index[v1.Pod]
@@ -40,6 +41,7 @@ func CachedObjects(caches informers.SharedInformerFactory, statefulSets cache.St
 		volumes:      core.PersistentVolumes().Lister(),
 		namespaces:   core.Namespaces().Lister(),
 		csiDrivers:   storage.CSIDrivers().Lister(),
+		csiNodes:     storage.CSINodes().Lister(),
 		classes:      storage.StorageClasses().Lister(),
 		statefulSets: statefulSets,
 		podsOfClaim:  podsOfClaim,
@@ -67,6 +69,8 @@ func (o cachedObjects) Namespace(name string) *v1.Namespace     { return orNil(o
 func (o cachedObjects) Driver(name string) *storagev1.CSIDriver {
 	return orNil(o.csiDrivers.Get(name))
 }
+
+func (o cachedObjects) CSINode(name string) *storagev1.CSINode { return orNil(o.csiNodes.Get(name)) }
 
 func (o cachedObjects) Class(name string) *storagev1.StorageClass {
 	return orNil(o.classes.Get(name))

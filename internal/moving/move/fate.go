@@ -87,7 +87,7 @@ func (r Reader) writesVolumeForOneNode(pod *v1.Pod) bool {
 
 	for i := range pod.Spec.Volumes {
 		vol := &pod.Spec.Volumes[i]
-		if vol.PersistentVolumeClaim == nil || !canWrite(pod, vol.Name) {
+		if vol.PersistentVolumeClaim == nil || !CanWrite(pod, vol.Name) {
 			continue
 		}
 
@@ -96,7 +96,7 @@ func (r Reader) writesVolumeForOneNode(pod *v1.Pod) bool {
 		if pv == nil || pv.Spec.HostPath != nil {
 			continue
 		}
-		if isForOneNode(claim, pv) || r.isSharedDisk(claim, pv, Mount{}) {
+		if isForOneNode(claim, pv) || r.isSharedDisk(claim, pv, pod.Spec.NodeName, Mount{}) {
 			return true
 		}
 	}

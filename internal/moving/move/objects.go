@@ -19,6 +19,7 @@ type Objects interface {
 	Volume(name string) *v1.PersistentVolume
 	Class(name string) *storagev1.StorageClass
 	Driver(name string) *storagev1.CSIDriver
+	CSINode(name string) *storagev1.CSINode
 	StatefulSet(types.NamespacedName) *appsv1.StatefulSet
 	Namespace(name string) *v1.Namespace
 	// SameVolume returns the PersistentVolumes that are known to refer to the volume of one, including that one.

@@ -97,7 +97,7 @@ func Unfenced(pod *v1.Pod, claims []Claim) string {
 		if j := slices.IndexFunc(claims, func(c Claim) bool { return c.Volume == vol.Name }); j >= 0 {
 			kind = foreignKind(claims[j])
 		}
-		if kind != "" && canWrite(pod, vol.Name) {
+		if kind != "" && CanWrite(pod, vol.Name) {
 			unfenced = append(unfenced, fmt.Sprintf("%s (%s)", vol.Name, kind))
 		}
 	}
@@ -113,7 +113,7 @@ func Unfenced(pod *v1.Pod, claims []Claim) string {
 // declared that harmless.
 func NeedsFence(pod *v1.Pod, c Claim) bool {
 	c.Ours = false
-	return !Allows(pod, volume.AnnotationAllowUnsafe) && foreignKind(c) != "" && canWrite(pod, c.Volume)
+	return !Allows(pod, volume.AnnotationAllowUnsafe) && foreignKind(c) != "" && CanWrite(pod, c.Volume)
 }
 
 // inlineKind describes an inline volume that outlives the pod, or returns "" for a harmless one. Unknown
@@ -154,8 +154,8 @@ func foreignKind(c Claim) string {
 	}
 }
 
-// canWrite reports whether any container of the pod can write to the volume of that name.
-func canWrite(pod *v1.Pod, name string) bool {
+// CanWrite reports whether any container of the pod can write to the volume of that name.
+func CanWrite(pod *v1.Pod, name string) bool {
 	isReadOnlyClaim := func(vol v1.Volume) bool {
 		return vol.Name == name && vol.PersistentVolumeClaim != nil && vol.PersistentVolumeClaim.ReadOnly
 	}

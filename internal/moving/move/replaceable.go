@@ -42,7 +42,7 @@ func hasLastingVolume(pod *v1.Pod) bool {
 		if vol.PersistentVolumeClaim != nil || vol.Ephemeral != nil {
 			return true
 		}
-		return inlineKind(&vol) != "" && canWrite(pod, vol.Name) && !Allows(pod, volume.AnnotationAllowUnsafe)
+		return inlineKind(&vol) != "" && CanWrite(pod, vol.Name) && !Allows(pod, volume.AnnotationAllowUnsafe)
 	})
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 )
 
-// anyClass stands for the StorageClass in a remedy, until NameClasses replaces it.
-const anyClass = "the volume's StorageClass"
+// AnyClass stands for the StorageClass in a remedy, until NameClasses replaces it.
+const AnyClass = "the volume's StorageClass"
 
 // NameClasses rewords a remedy with the StorageClasses of a pod's volumes.
 func NameClasses(remedy string, pvs []*v1.PersistentVolume) string {
@@ -23,15 +23,15 @@ func NameClasses(remedy string, pvs []*v1.PersistentVolume) string {
 	if classes.Delete("").Len() == 0 {
 		return remedy
 	}
-	return strings.ReplaceAll(remedy, anyClass, "StorageClass "+text.Names(sets.List(classes)))
+	return strings.ReplaceAll(remedy, AnyClass, "StorageClass "+text.Names(sets.List(classes)))
 }
 
 // The ways out that several remedies share.
 const (
-	testFence     = "drain another node, and run kubectl ha-sidecar fence test there for " + anyClass
+	testFence     = "drain another node, and run kubectl ha-sidecar fence test there for " + AnyClass
 	spareAttacher = "set up the power fence, run the driver's controller on nodes without stateful pods, or give its attacher --reconcile-sync=87600h"
-	fenceVolume   = "if `kubectl ha-sidecar fence test` passes for " + anyClass + ", declare its fence in cluster.fences in the chart"
-	declareFence  = "run `kubectl ha-sidecar fence test` for " + anyClass + ", and declare the fence that passes in cluster.fences in the chart; if none does, set up the power fence (cluster.power)"
+	fenceVolume   = "if `kubectl ha-sidecar fence test` passes for " + AnyClass + ", declare its fence in cluster.fences in the chart"
+	declareFence  = "run `kubectl ha-sidecar fence test` for " + AnyClass + ", and declare the fence that passes in cluster.fences in the chart; if none does, set up the power fence (cluster.power)"
 	deletePod     = "delete the pod, since only its eviction is denied"
 	rebootNode    = "if all other nodes work, drain and reboot the node"
 	checkCommon   = "check what these nodes have in common, such as the storage system or the network"
@@ -45,7 +45,7 @@ const (
 
 // The parts of remedies that only help if the storage has a fence, as declareFence does.
 const (
-	setFence       = "run `kubectl ha-sidecar fence test` for " + anyClass + ", and set --fence (failover.fence in the chart); if the storage has none, also run ha-sidecar cluster with the power fence"
+	setFence       = "run `kubectl ha-sidecar fence test` for " + AnyClass + ", and set --fence (failover.fence in the chart); if the storage has none, also run ha-sidecar cluster with the power fence"
 	orDeclareFence = ", or declare a storage fence, which needs no power-off"
 	orUseFence     = ", or use a storage fence"
 )
@@ -65,7 +65,7 @@ const addReplica = "run two replicas on different nodes (replicas in the chart)"
 // besideDriver rewords the ways out whose settings a sidecar does not have.
 var besideDriver = strings.NewReplacer(
 	declareFence, setFence,
-	fenceVolume, "if `kubectl ha-sidecar fence test` passes for "+anyClass+", set --fence (failover.fence in the chart)",
+	fenceVolume, "if `kubectl ha-sidecar fence test` passes for "+AnyClass+", set --fence (failover.fence in the chart)",
 	addReplica, "run two replicas on different nodes; in a driver's own pod, only if its manifests give all sidecars --leader-election",
 )
 

@@ -35,7 +35,7 @@ type Mount struct{ OnDisk, OnNetwork bool }
 func (r Reader) DiskRiskOf(pod *v1.Pod, claim *v1.PersistentVolumeClaim, mount Mount) DiskRisk {
 	pv := r.VolumeOf(claim)
 	node := pod.Spec.NodeName
-	if pv == nil || !r.isSharedDisk(claim, pv, mount) {
+	if pv == nil || !r.isSharedDisk(claim, pv, node, mount) {
 		return NoDiskRisk
 	}
 	if !needsDisk(pod, node) || r.isConfined(pod) {
@@ -70,7 +70,7 @@ func LooksLikeSharedDisk(pv *v1.PersistentVolume) bool {
 func needsOneMount(pod *v1.Pod) bool { return !Allows(pod, volume.AnnotationAllowUnsafe) }
 
 // isSharedDisk reports whether a volume is a shared disk. The node's report counts before the PersistentVolume's spec.
-func (r Reader) isSharedDisk(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, mount Mount) bool {
+func (r Reader) isSharedDisk(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, node string, mount Mount) bool {
 	// The VolumeAttachment keeps such a volume on one node. Without one, nothing enforces ReadWriteOnce.
 	if volume.Exclusive(pv) && !r.isUnattached(pv) {
 		return false
@@ -79,7 +79,18 @@ func (r Reader) isSharedDisk(claim *v1.PersistentVolumeClaim, pv *v1.PersistentV
 	if !isWritableFilesystem(pv) || r.IsOnNetwork(claim, pv, mount) {
 		return false
 	}
-	return mount.OnDisk || NamesDiskFilesystem(pv)
+	return mount.OnDisk || NamesDiskFilesystem(pv) || r.isMountedAsDisk(pv, node)
+}
+
+// isMountedAsDisk reports whether a monitor of a node has found a disk filesystem on a volume. Its report outlasts the node.
+func (r Reader) isMountedAsDisk(pv *v1.PersistentVolume, node string) bool {
+	source := kube.CSISource(pv)
+	if source == nil {
+		return false
+	}
+
+	disk := volume.DiskID(source.Driver, source.VolumeHandle)
+	return slices.ContainsFunc(volume.NodeReportsOf(r.CSINode(node)), func(report volume.NodeReport) bool { return slices.Contains(report.Disks, disk) })
 }
 
 func (r Reader) isUnattached(pv *v1.PersistentVolume) bool {

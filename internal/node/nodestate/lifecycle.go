@@ -2,10 +2,11 @@ package nodestate
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 )
 
 // registeredWithin allows for the difference between the clocks that date a new Node and its first condition.
@@ -45,9 +46,6 @@ func (s State) IsStopped() bool {
 	return off && !s.Deleted()
 }
 
-// taintingPlatforms are the provider IDs of the cloud controllers that taint the Node of a stopped machine.
-var taintingPlatforms = []string{"aws", "azure", "digitalocean", "hcloud", "openstack", "proxmox", "vsphere"}
-
 // IfStopped returns the state of a node once its machine has been stopped, and the platform has noticed. The result
 // is false if no platform is known to report that, so that it looks like a hang.
 func IfStopped(node *v1.Node, trust Trust) (State, bool) {
@@ -55,9 +53,8 @@ func IfStopped(node *v1.Node, trust Trust) (State, bool) {
 		return State{}, false
 	}
 
-	platform, _, _ := strings.Cut(strings.ToLower(node.Spec.ProviderID), "://")
 	stopped := *node
 	stopped.Spec.Taints = append(slices.Clip(node.Spec.Taints), v1.Taint{Key: taintShutdown, Effect: v1.TaintEffectNoSchedule})
 	stopped.Status.Conditions = []v1.NodeCondition{{Type: v1.NodeReady, Status: v1.ConditionUnknown}}
-	return Of(&stopped, FailureConfirmed, trust), slices.Contains(taintingPlatforms, platform)
+	return Of(&stopped, FailureConfirmed, trust), catalog.PlatformOf(node.Spec.ProviderID).Shutdown != catalog.NoTaint
 }

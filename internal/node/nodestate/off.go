@@ -5,6 +5,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -20,12 +21,24 @@ type Trust struct {
 
 var trustNothing = Trust{Shutdown: volume.TrustShutdownNever}
 
+func (t Trust) isAuto() bool { return t.Shutdown == "" || t.Shutdown == volume.TrustShutdownAuto }
+
 func (t Trust) acceptsShutdown(node *v1.Node) bool {
-	if t.Shutdown == "" || t.Shutdown == volume.TrustShutdownAuto {
-		// On vSphere, a suspended VM gets the taint too. It would go on writing when it resumes.
-		return !strings.HasPrefix(strings.ToLower(node.Spec.ProviderID), "vsphere://")
+	if t.isAuto() {
+		// On most platforms a VM that has hibernated gets the taint too. It would go on writing when it resumes.
+		return catalog.PlatformOf(node.Spec.ProviderID).Shutdown == catalog.IsOff
 	}
 	return t.Shutdown == volume.TrustShutdownAlways
+}
+
+// ForPlatformDisks returns the state that counts for a pod which writes only disks of the node's own platform. The
+// platform takes those away from a halted machine before another one gets them, so it does not matter if that resumes.
+func (s State) ForPlatformDisks() State {
+	if s.Halted {
+		s.Off = "by its taint " + taintShutdown + ", as far as the platform's own disks go"
+		s.Halted = false
+	}
+	return s
 }
 
 // whyOff returns the evidence that the machine is off, or "" if trust accepts none.

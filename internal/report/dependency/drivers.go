@@ -10,8 +10,6 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/pkg/status"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // checkDrivers reports what no setting of ha-sidecar can change about a driver.
@@ -24,14 +22,6 @@ func (c *check) checkDrivers() {
 		}
 
 		known := catalog.DriverNamed(d.Name)
-		if known.Loses != "" {
-			c.warn(status.Problem{
-				Code:    status.MoveLosesWrites,
-				Message: "with driver " + d.Name + ", any move after a partition loses " + known.Loses + ", even behind the power fence",
-				Remedy:  "annotate a claim " + volume.ScopeKey + "=disabled if its pod should rather wait for its node",
-			})
-		}
-
 		if known.Platform != nil && known.Platform.DetachNeedsHost {
 			c.result.risks = append(c.result.risks, risk{
 				concerns: func(pod *v1.Pod) bool { return slices.Contains(c.driversOf(pod), d.Name) },

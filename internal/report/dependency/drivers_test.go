@@ -1,7 +1,6 @@
 package dependency
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -34,15 +33,6 @@ func withDatabase(t *testing.T, driver string, more ...runtime.Object) Config {
 	t.Cleanup(factory.Shutdown)
 	factory.WaitForCacheSync(t.Context().Done())
 	return cfg
-}
-
-func TestStatusSaysWhatAMoveLosesOnLonghorn(t *testing.T) {
-	for driver, want := range map[string]bool{"driver.longhorn.io": true, "linstor.csi.linbit.com": false} {
-		problems := New(withDatabase(t, driver)).Check(t.Context()).Problems
-		if slices.ContainsFunc(problems, func(p status.Problem) bool { return p.Code == status.MoveLosesWrites }) != want {
-			t.Errorf("%s: %v", driver, problems)
-		}
-	}
 }
 
 func TestNoDetachIsForecastFromADeadHypervisor(t *testing.T) {

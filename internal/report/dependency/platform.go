@@ -43,7 +43,7 @@ func (c *check) checkPlatforms() {
 	if len(onVSphere) > 0 && cmp.Or(c.cfg.Trust.Shutdown, volume.TrustShutdownAuto) == volume.TrustShutdownAuto {
 		c.warn(status.Problem{
 			Code:    status.ShutdownNotTrusted,
-			Message: "vSphere runs " + nameNodes(onVSphere) + ", and taints a suspended VM like a stopped one, so its shutdown taint moves no pod",
+			Message: "vSphere runs " + nameNodes(onVSphere) + ", and taints a suspended VM like a stopped one, so its shutdown taint moves only the pods that write nothing but vSphere's disks",
 			Remedy:  "if no VM is ever suspended, set --trust-shutdown-taint=always (failover.trustShutdownTaint in the chart): a VM that resumes would be a second writer; otherwise set it to never",
 		})
 	}

@@ -3,14 +3,12 @@ package outage
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"sync"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -73,20 +71,17 @@ func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane
 	return s
 }
 
-// maxVolumeNames limits the length of the text that lists the volumes in a remedy.
-const maxVolumeNames = 300
-
 // findDataAtRisk describes the data that a stop of the node's machine would erase, or returns "".
 func (t *Tracker) findDataAtRisk(node *v1.Node, volumes func() localdisks.Volumes) string {
 	if !t.cfg.StopErasesDisks(node) {
 		return ""
 	}
 
-	names := volumes().LocalTo(node)
-	if len(names) == 0 {
+	data := localdisks.Describe(node, t.reader.CSINode(node.Name), t.allPodsOn(node.Name), volumes())
+	if data == "" {
 		return ""
 	}
-	return "that erases its local PersistentVolumes (" + text.Truncate(strings.Join(names, ", "), maxVolumeNames) + ")"
+	return "that erases " + data
 }
 
 func (t *Tracker) indexLocalVolumes() localdisks.Volumes {

@@ -50,6 +50,7 @@ func Read(ctx context.Context, client kubernetes.Interface, namespace string, cl
 		fill(ctx, "claims", core.PersistentVolumeClaims().Informer(), client.CoreV1().PersistentVolumeClaims(namespace).List),
 		fill(ctx, "PersistentVolumes", core.PersistentVolumes().Informer(), client.CoreV1().PersistentVolumes().List),
 		fill(ctx, "CSIDrivers", storage.CSIDrivers().Informer(), client.StorageV1().CSIDrivers().List),
+		fill(ctx, "CSINodes", storage.CSINodes().Informer(), client.StorageV1().CSINodes().List),
 		fill(ctx, "VolumeAttachments", storage.VolumeAttachments().Informer(), client.StorageV1().VolumeAttachments().List),
 	); err != nil {
 		return nil, err

@@ -25,6 +25,7 @@ const module = "github.com/ha-sidecar/ha-sidecar"
 var (
 	changedAPI = map[string]string{
 		"pkg/networkfence.Config.RequireAddresses": "the addresses are now always required, and the library's page never had this package",
+		"pkg/status.MoveLosesWrites":               "the power fence now spares such a machine, so the warning is gone; the library's page never had this package",
 	}
 	changedFlags = map[string]string{
 		"require-proof":            untestedFence,

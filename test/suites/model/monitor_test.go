@@ -303,12 +303,29 @@ func (mon *monitor) volumes() (entries []volume.VolumeReport) {
 	return entries
 }
 
+// disks lists the mounted disks if one of them is new, and otherwise those of the last report.
+func (mon *monitor) disks() (ids []string) {
+	for workload, mount := range mon.mounts {
+		if needsAttachment(workload) {
+			ids = append(ids, volume.DiskID(mon.drivers.Split(mount.handle)))
+		}
+	}
+
+	if sets.New(mon.written.Disks...).HasAll(ids...) {
+		return mon.written.Disks
+	}
+	slices.Sort(ids)
+	return ids
+}
+
 // report writes the first report and each change. While a volume fails, it also renews the report.
 func (mon *monitor) report() {
 	volumes := mon.volumes()
 	last := mon.written
 
-	unchanged := reflect.DeepEqual(volumes, last.Volumes) && slices.Equal(mon.clean, last.Clean) && slices.Equal(mon.notClean, last.NotClean)
+	disks := mon.disks()
+
+	unchanged := slices.Equal(disks, last.Disks) && reflect.DeepEqual(volumes, last.Volumes) && slices.Equal(mon.clean, last.Clean) && slices.Equal(mon.notClean, last.NotClean)
 	failing := len(volumes) > 0 && volumes[0].Condition != nil
 	refreshDue := failing && time.Since(last.Time.Time) >= reportRefresh
 	if unchanged && !refreshDue && !last.Time.Time.IsZero() {
@@ -317,7 +334,7 @@ func (mon *monitor) report() {
 
 	report := volume.NodeReport{
 		Time: metav1.NowMicro(), Interval: metav1.Duration{Duration: nodemonitor.DefaultInterval},
-		Volumes: volumes, Clean: mon.clean, NotClean: mon.notClean,
+		Volumes: volumes, Disks: disks, Clean: mon.clean, NotClean: mon.notClean,
 	}
 	value := must(report.Encode())
 	annotate := func(node *storagev1.CSINode) {

@@ -26,7 +26,12 @@ func (w *world) isReplaced(deployment string) (replaced bool) {
 }
 
 func (w *world) outageOf(pod string) status.Outage {
-	for _, o := range w.status().Instance.Outages {
+	outages := w.status().Instance.Outages
+	if w.sidecar {
+		outages = append(outages, w.statusOf(w.besideDriver).Instance.Outages...)
+	}
+
+	for _, o := range outages {
 		if o.Name == pod {
 			return o
 		}

@@ -1,0 +1,56 @@
+package failover
+
+import (
+	"fmt"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// Some storage acknowledges the writes of a node that is cut off from a replica on that node alone. They survive if the
+// network returns, and are lost if the pod moves. So such a machine is not switched off while it may be cut off.
+
+// findWritesAtRisk returns a volume that may have acknowledged writes which only this node has, or nil.
+func (n *nodePlan) findWritesAtRisk(c *clusterView) *v1.PersistentVolume {
+	// Our own power-off makes a machine silent too, and has to be completed.
+	if !maySwitchOff(n.state) || n.state.ReadsOff || hold.WasSwitchedOff(n.object) {
+		return nil
+	}
+
+	// A machine that has answered all along has only lost its kubelet. One that answers again has not caught up yet.
+	if machine := c.Evidence.Machines[n.name]; machine.Answers && !machine.WasSilent {
+		return nil
+	}
+
+	for _, p := range n.pods {
+		if pv := c.reader().FindLocalWrites(p.pod); pv != nil {
+			return pv
+		}
+	}
+	return nil
+}
+
+// describeLoss says what a power-off may lose of such a volume.
+func describeLoss(pv *v1.PersistentVolume) string {
+	driver := catalog.DriverNamed(kube.CSISource(pv).Driver)
+	return fmt.Sprintf("it may only be cut off, and %s would then lose %s", driver.Title, driver.Loses)
+}
+
+// checkLostWrites spares such a machine, whichever pod the move is for.
+func checkLostWrites(_ situation, m *plannedMove) move.Findings {
+	pv := m.node.writesAtRisk
+	if pv == nil {
+		return nil
+	}
+
+	return move.Findings{{
+		Reason: move.NoPowerFence,
+		Detail: "the machine of node " + m.node.name + " is not switched off while it is silent and has power, because " + describeLoss(pv),
+		Remedy: move.NameClasses("repair the node's network; or, to accept that loss, annotate "+move.AnyClass+" "+volume.AnnotationAllowLostWrites+"=true", []*v1.PersistentVolume{pv}),
+	}}
+}
