@@ -113,7 +113,7 @@ func run(ctx context.Context, out, scenario string, keep bool) (err error) {
 // withoutFenceTests turns requireProof off, and says so. A real test would make each scenario longer, and the demo
 // shows no pass that it has not earned.
 func withoutFenceTests(cfg rig.Config) rig.Config {
-	fmt.Println("The demo does not test its fence first, so it turns requireProof off; leave that on in your cluster.")
+	fmt.Println("The demo runs no test of its fence, so it turns requireProof off, which is unsafe in a real cluster.")
 	cfg.AcceptUntested = true
 	return cfg
 }

@@ -130,6 +130,7 @@ func (w *world) permissionsAreUsed(t *testing.T) {
 		"get pods", "list events", // for a pod that waits for a mount, or whose kubelet reports on its volume
 		"get persistentvolumes", // for one that is not in the cache yet
 		"update configmaps",     // for the second power-off
+		"patch pods",            // for a pod that Kubernetes would give a second writer
 		"get services",          // for a webhook that fails closed
 		// for a class that declares the network fence
 		"list csiaddonsnodes", "list networkfenceclasses",
