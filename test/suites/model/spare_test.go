@@ -49,7 +49,7 @@ func TestNoRemedyErasesLocalVolumes(t *testing.T) {
 				w.cut("n4")
 				w.run(3 * time.Minute)
 				for _, o := range append(w.readWithoutLeader(), w.outageOf("db-4")) {
-					w.wantMention(o.Remedy, "do not switch off node n4, because that erases its local PersistentVolumes (nvme)")
+					w.wantMention(o.Remedy, "do not switch off node n4, because that erases local PersistentVolumes (nvme)")
 					if o.Command != "" {
 						t.Errorf("the command is %q", o.Command)
 					}
