@@ -6,10 +6,10 @@ import (
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -38,8 +38,9 @@ func (hac *HAController) admitDaemons(ctx context.Context, l *live, ops []*opera
 	}
 	l.putNode(updated, hac.drivers.Name())
 	if l.hold.Open {
+		klog.FromContext(ctx).Info("Removed the taint of a hold for a pod that no other node can run", "node", updated.Name, "pod", klog.KObj(daemon))
 		hac.event(updated, v1.EventTypeNormal, HoldOpenedEventReason,
-			"The node has no fenced mount left, and only it can run pod %s, so the hold has no taint until that pod is scheduled", move.PodName(daemon))
+			"The node has no fenced mount left, and only it can run a pending pod, so the hold has no taint until that pod is scheduled")
 	}
 	return nil
 }

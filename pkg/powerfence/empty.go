@@ -134,7 +134,7 @@ func (c *Controller) deleteEvicted(ctx context.Context, node *v1.Node, p *progre
 		err := c.cfg.Client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, options)
 		switch {
 		case err == nil:
-			c.report(ctx, node.Name, v1.EventTypeWarning, EventPodDeleted, "Deleted pod "+move.PodName(pod)+", because Kubernetes has not removed it from the machine that is off")
+			c.reportDeletion(ctx, pod)
 		case !apierrors.IsNotFound(err) && !apierrors.IsConflict(err):
 			errs = append(errs, fmt.Errorf("deleting pod %s: %w", move.PodName(pod), err))
 		}

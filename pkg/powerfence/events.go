@@ -8,6 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -71,6 +72,12 @@ func (c *Controller) report(ctx context.Context, node, eventType, reason, messag
 	c.cfg.Recorder.Event(kube.NodeReference(node), eventType, reason, text.Truncate(message, maxMessage))
 }
 
+// reportDeletion names the pod only in the log, because the events of a Node are stored in the namespace default.
+func (c *Controller) reportDeletion(ctx context.Context, pod *v1.Pod) {
+	ctx = klog.NewContext(ctx, klog.FromContext(ctx).WithValues("pod", klog.KObj(pod)))
+	c.report(ctx, pod.Spec.NodeName, v1.EventTypeWarning, EventPodDeleted, "Deleted a pod that Kubernetes has not removed from the machine that is off")
+}
+
 // warnOnce reports a state that lasts, without repeating the event at each tick.
 func (c *Controller) warnOnce(ctx context.Context, node, reason, message string) {
 	if c.reported.Due(eventKey{node, reason}, message, c.cfg.Clock.Now()) {
@@ -92,7 +99,7 @@ func (c *Controller) reportOverdue(ctx context.Context, wait status.Wait) {
 	}
 	switch move.Reason(wait.Reason) {
 	case waitEmptying:
-		c.warnOnce(ctx, wait.Node, EventStaysOff, fmt.Sprintf("Pods are still bound to the node, and %s; %s", wait.Message, wait.Remedy))
+		c.warnOnce(ctx, wait.Node, EventStaysOff, "The machine stays off until its pods and volumes have left it, and kubectl ha-sidecar status names them; "+wait.Remedy)
 	case waitOn, waitBoot, waitUnidentified:
 		c.warnOnce(ctx, wait.Node, EventNotBack, fmt.Sprintf("The node is not back: %s; %s", wait.Message, wait.Remedy))
 	default:
@@ -101,8 +108,14 @@ func (c *Controller) reportOverdue(ctx context.Context, wait status.Wait) {
 
 // reportFailure records an event at attempts 1, 2, 4, 8 and so on.
 func (c *Controller) reportFailure(node string, attempt int, err error) {
-	if bits.OnesCount(uint(attempt)) == 1 {
-		message := fmt.Sprintf("A step of the power fence failed (attempt %d), retrying: %v", attempt, err)
-		c.cfg.Recorder.Event(kube.NodeReference(node), v1.EventTypeWarning, EventCallFailed, text.Truncate(message, maxMessage))
+	if bits.OnesCount(uint(attempt)) != 1 {
+		return
 	}
+
+	cause := err.Error()
+	if events.NamesOtherNamespace(cause, "") {
+		cause = "the error names a pod, so only the log and kubectl ha-sidecar status show it"
+	}
+	message := fmt.Sprintf("A step of the power fence failed (attempt %d), retrying: %s", attempt, cause)
+	c.cfg.Recorder.Event(kube.NodeReference(node), v1.EventTypeWarning, EventCallFailed, text.Truncate(message, maxMessage))
 }

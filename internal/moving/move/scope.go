@@ -66,7 +66,7 @@ func (r Reader) CheckVolumeScope(pv *v1.PersistentVolume) Objection {
 	subject := "PersistentVolume " + pv.Name
 	ref := pv.Spec.ClaimRef
 	if claim := r.Claim(types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name}); claim != nil {
-		if objection, stated := checkScopes(subject, scopeOf("claim "+claim.Name, claim)); stated {
+		if objection, stated := checkScopes(subject, scopeOf("claim "+ref.Namespace+"/"+ref.Name, claim)); stated {
 			return objection
 		}
 	}

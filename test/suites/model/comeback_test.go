@@ -66,7 +66,7 @@ func TestMachineWaitsForATerminatingPodThatToleratesTheTaint(t *testing.T) {
 		w.awaitTaint("n0")
 		w.do(func() { w.editPod("daemon", terminate); fakeapi.Delete[v1.Pod](w.api, namespace, "web") })
 		w.awaitCall("on n0")
-		w.wantEvent(powerfence.EventPodDeleted, "ns/daemon")
+		w.wantEvent(powerfence.EventPodDeleted)
 	})
 }
 
@@ -84,7 +84,8 @@ func TestUndeletablePodWithAClaimKeepsTheMachineOffAndIsNamed(t *testing.T) {
 		})
 		w.run(emptiedWithin)
 		w.wantSwitched("off n0")
-		w.wantEvent(powerfence.EventStaysOff, "pod ns/backup")
+		w.wantEvent(powerfence.EventStaysOff, "status names them")
+		w.wantMention(w.status(), "have left it: pod ns/backup")
 	})
 }
 

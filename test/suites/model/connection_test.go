@@ -218,6 +218,10 @@ func deniesAll(resource string) func(clienttesting.Action) error {
 func (w *world) recordEvent(e *v1.Event) {
 	event := e.InvolvedObject.Name + " " + e.Reason + ": " + e.Message
 	w.logf("    event %s", event)
+	if e.Namespace != namespace && strings.Contains(e.Message, " "+namespace+"/") {
+		w.t.Errorf("an event in namespace %s names an object of a tenant: %s", e.Namespace, event)
+	}
+
 	w.traceMu.Lock()
 	defer w.traceMu.Unlock()
 	w.events = append(w.events, event)
