@@ -46,8 +46,8 @@ func TestExamplePowerFilesAreAccepted(t *testing.T) {
 				continue
 			}
 			seen++
-			if !strings.HasPrefix(block[1], "requireProof: true\n") {
-				t.Errorf("an example would be used before its test:\n%s", block[1])
+			if strings.Contains(block[1], "requireProof") {
+				t.Errorf("%s: an example sets requireProof, whose default is the safe setting:\n%s", path, block[1])
 			}
 			if err := checkPowerFile(t, block[1]); err != nil {
 				t.Errorf("%s: %v in\n%s", path, err, block[1])

@@ -174,6 +174,8 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"step-down time":       {move.StepDownTime},
 		"replacement delay":    {move.NoProgress.Deadline().After},
 		"suspect time":         {flag("suspect-for"), in("pkg/health/config", "DefaultSuspectMax")},
+		"toleration check":     {in("internal/moving/toleration/controller", "interval"), in("internal/moving/toleration/controller", "retryAfter")},
+		"shortest toleration":  {in("internal/moving/toleration/decide", "shortestToleration")},
 		"cooldown":             {flag("storm-cooldown"), in("internal/moving/budget/breaker", "maxPause")},
 		"early trial":          {in("internal/moving/budget/breaker", "EarlyTrialAfter")},
 		"trial timeout":        {in("internal/moving/budget/trials", "TrialTimeout")},
