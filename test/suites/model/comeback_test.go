@@ -29,7 +29,7 @@ func TestPodCreatedUnderTheTaintKeepsNoMachineOff(t *testing.T) {
 }
 
 func TestPodThatKubernetesLeavesKeepsNoMachineOff(t *testing.T) {
-	for event, denied := range map[string]bool{"Deleted pod ns/web": false, "deleting pod ns/web": true} {
+	for event, denied := range map[string]bool{"Deleted a pod": false, "the error names a pod": true} {
 		t.Run(event, func(t *testing.T) {
 			play(t, setup{prepare: func(w *world) { w.stalled = true }}, func(w *world) {
 				w.cut("n0")
@@ -56,7 +56,7 @@ func TestMachineWaitsForAPodThatNothingHasBegunToDelete(t *testing.T) {
 		w.cut("n0")
 		w.awaitTaint("n0")
 		w.awaitCall("on n0")
-		w.wantEvent("Deleted pod ns/report")
+		w.wantEvent("Deleted a pod")
 	})
 }
 
