@@ -28,7 +28,7 @@
 //	steps.go        lists the checks of a move: stall.go, pauses.go, volumes.go, leftover.go, holds.go and the limits
 //	mounts.go       replaces those checks for pods that cannot mount, which usually stay (mounttimeout.go)
 //	fences.go       orders a machine off, once the fences of sidecars.go have timed out
-//	lostwrites.go   spares a machine that may have acknowledged writes which no other has
+//	lostwrites.go   uses no fence that would lose acknowledged writes
 //	reboot.go       offers the machine fence a node that still fails after a storage fence
 //	outlook.go      finds what lies behind the first obstacle of a move, for status
 //	targets.go      hands the plan to hacontroller

@@ -12,6 +12,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
+// This file keeps a fence from losing acknowledged writes, unless their StorageClass accepts that.
+//
 // Some storage acknowledges the writes of a node that is cut off from a replica on that node alone. They survive if the
 // network returns, and are lost if the pod moves. So such a machine is not switched off while it may be cut off.
 
@@ -53,4 +55,21 @@ func checkLostWrites(_ situation, m *plannedMove) move.Findings {
 		Detail: "the machine of node " + m.node.name + " is not switched off while it is silent and has power, because " + describeLoss(pv),
 		Remedy: move.NameClasses("repair the node's network; or, to accept that loss, annotate "+move.AnyClass+" "+volume.AnnotationAllowLostWrites+"=true", []*v1.PersistentVolume{pv}),
 	}}
+}
+
+// describeFalseSync says which writes a network fence of the node would lose, or returns "". Ceph blocks the node for all
+// its drivers, so this holds whichever pod the move is for.
+func (n *nodePlan) describeFalseSync(c *clusterView) string {
+	if len(n.wideFences) == 0 {
+		return ""
+	}
+
+	const format = "the network fence of node %s would lose acknowledged writes on CephFS (StorageClass %q), " +
+		"because the kernel's client reports success for the first fsync that Ceph refuses"
+	for _, p := range n.pods {
+		if pv := c.reader().FindFalseSync(p.pod); pv != nil && n.anyFenceHits(p) {
+			return fmt.Sprintf(format, n.name, pv.Spec.StorageClassName)
+		}
+	}
+	return ""
 }

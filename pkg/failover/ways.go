@@ -50,6 +50,7 @@ func (n *nodePlan) chooseWays(c *clusterView) {
 	}
 	n.noteDevicesWithoutPod(c)
 	scattered := n.scatteredByFence()
+	falseSync := n.describeFalseSync(c)
 
 	for _, p := range n.pods {
 		node := n.factsFor(c, p)
@@ -60,6 +61,9 @@ func (n *nodePlan) chooseWays(c *clusterView) {
 
 		facts := p.facts
 		facts.Scatters = cmp.Or(facts.Scatters, scattered)
+		if node.Fence == volume.ScopeDriver {
+			facts.LosesWrites = falseSync
+		}
 		p.way, p.objection = move.Choose(node, facts)
 	}
 

@@ -17,8 +17,8 @@ const (
 	// AnnotationNetworkFilesystem on a claim, else on its StorageClass, "true": several nodes can mount the volume
 	// at once, whatever its fsType says.
 	AnnotationNetworkFilesystem = "ha-sidecar.io/network-filesystem"
-	// AnnotationAllowLostWrites on a StorageClass, "true": switch a silent machine off although its storage may have
-	// acknowledged writes from a replica on that machine alone.
+	// AnnotationAllowLostWrites on a StorageClass, "true": fence a node although that may lose acknowledged writes of the
+	// class's volumes, as a power-off does on Longhorn, and the network fence on the kernel's CephFS.
 	AnnotationAllowLostWrites = "ha-sidecar.io/allow-lost-writes"
 	// AnnotationAllowLUNReuse on a StorageClass, "true": use the detach fence although no admission policy keeps other
 	// volumes off the fenced node.

@@ -12,6 +12,8 @@ package catalog
 import (
 	"slices"
 	"strings"
+
+	v1 "k8s.io/api/core/v1"
 )
 
 // Fence is what a driver's source suggests.
@@ -162,6 +164,12 @@ func (d Driver) DetachLeavesAccess() bool { return d.Fence == Network || d.Fence
 // MayMapLUNs reports whether a detach fence may leave the volume's device on the node, where the next volume can get its
 // number. Only a hypervisor is known to take the device away.
 func (d Driver) MayMapLUNs() bool { return d.Fence == Detach && d.Platform == nil }
+
+// SyncsFalsely reports whether a volume is mounted with Linux's CephFS client. Its fsync reports success for the first
+// write of each file that Ceph refuses, so a network fence loses that write (ADR 68).
+func SyncsFalsely(source *v1.CSIPersistentVolumeSource) bool {
+	return strings.Contains(strings.ToLower(source.Driver), "cephfs.csi.ceph.com") && source.VolumeAttributes["mounter"] != "fuse"
+}
 
 // OwnFailoverAdvice advises turning on the storage's own failover. It is empty unless that is off by default.
 func (d Driver) OwnFailoverAdvice() string {

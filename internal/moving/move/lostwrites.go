@@ -11,8 +11,22 @@ import (
 )
 
 // FindLocalWrites returns a volume of a pod whose storage goes on acknowledging writes from a replica on the pod's node
-// while that is cut off, or nil. It leaves out the volumes whose StorageClass accepts the loss of those writes.
+// while that is cut off, or nil.
 func (r Reader) FindLocalWrites(pod *v1.Pod) *v1.PersistentVolume {
+	return r.findUnacceptedLoss(pod, func(pv *v1.PersistentVolume) bool {
+		// A share is written through its server, which a node that is cut off does not reach.
+		isShare := !volume.Exclusive(pv) && NamesNetworkFilesystem(pv)
+		return catalog.DriverNamed(kube.CSISource(pv).Driver).Loses != "" && !isShare
+	})
+}
+
+// FindFalseSync returns a volume of a pod whose client would acknowledge a write that a network fence has refused, or nil.
+func (r Reader) FindFalseSync(pod *v1.Pod) *v1.PersistentVolume {
+	return r.findUnacceptedLoss(pod, func(pv *v1.PersistentVolume) bool { return catalog.SyncsFalsely(kube.CSISource(pv)) })
+}
+
+// findUnacceptedLoss returns a CSI volume that a pod can write, that loses writes, and whose StorageClass does not accept that.
+func (r Reader) findUnacceptedLoss(pod *v1.Pod, losesWrites func(*v1.PersistentVolume) bool) *v1.PersistentVolume {
 	if kube.Finished(pod) {
 		return nil
 	}
@@ -21,13 +35,7 @@ func (r Reader) FindLocalWrites(pod *v1.Pod) *v1.PersistentVolume {
 	for i := range pod.Spec.Volumes {
 		name := pod.Spec.Volumes[i].Name
 		pv := r.VolumeOf(r.Claim(types.NamespacedName{Namespace: pod.Namespace, Name: claims[name]}))
-		source := kube.CSISource(pv)
-		if source == nil || catalog.DriverNamed(source.Driver).Loses == "" || !CanWrite(pod, name) {
-			continue
-		}
-
-		// A share is written through its server, which a node that is cut off does not reach.
-		if !volume.Exclusive(pv) && NamesNetworkFilesystem(pv) {
+		if kube.CSISource(pv) == nil || !losesWrites(pv) || !CanWrite(pod, name) {
 			continue
 		}
 

@@ -19,6 +19,7 @@ const (
 	AttachNotRequired Reason = "AttachNotRequired"
 	NoFence           Reason = "NoFence"
 	UnsafeVolume      Reason = "UnsafeVolume"
+	FenceLosesWrites  Reason = "FenceLosesWrites"
 )
 
 // The waits of pkg/health for a volume to leave its node.

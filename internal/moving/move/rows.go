@@ -134,6 +134,11 @@ var rows = slices.Concat(waits, []Row{
 	},
 	{Reason: SharedDisk, Effect: Refuses, Meaning: "a move could mount a disk filesystem on two nodes, which ruins it", Remedy: "make the volume ReadWriteOnce, or stop all its pods and start them on one node once the old node has unmounted it; if it is in fact a network filesystem, annotate its claim or StorageClass ha-sidecar.io/network-filesystem=true"},
 	{
+		Reason: FenceLosesWrites, Effect: Refuses, EndsIfOff: true,
+		Meaning: "a pod of the node writes CephFS with the kernel's client, whose fsync would report success for a write that the network fence refuses",
+		Remedy:  "set up the power fence; or, to accept one lost write in each open file, annotate the CephFS StorageClass ha-sidecar.io/allow-lost-writes=true",
+	},
+	{
 		Reason: AttachNotRequired, Effect: Refuses, EndsIfOff: true,
 		Meaning: "the node does not respond, and a driver without attachments (attachRequired=false) has no fence",
 		Remedy:  "run ha-sidecar cluster with --power-config (cluster.power in the chart)",

@@ -82,6 +82,8 @@ type Pod struct {
 	Unfenced string
 	// CutsOff names a pod that has opted out and would lose a volume to the fence.
 	CutsOff string
+	// LosesWrites describes acknowledged writes, of any pod of the node, that the fence would lose.
+	LosesWrites string
 }
 
 // Objection is why a pod stays.
@@ -125,6 +127,8 @@ func Choose(node Node, pod Pod) (Way, Objection) {
 		return Stay, Objection{UnsafeVolume, pod.Unfenced}
 	case pod.CutsOff != "":
 		return Stay, Objection{NeighbourOptedOut, pod.CutsOff}
+	case pod.LosesWrites != "":
+		return Stay, Objection{FenceLosesWrites, pod.LosesWrites}
 	default:
 		return BehindFence, Objection{}
 	}

@@ -11,7 +11,9 @@ import (
 	"strings"
 
 	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
@@ -73,6 +75,9 @@ func RBD(class *storagev1.StorageClass) {
 // FS turns a class into Rook's class for CephFS.
 func FS(class *storagev1.StorageClass) {
 	setDriver(class, "cephfs", map[string]string{"pool": "myfs-replicated", "fsName": "myfs"})
+
+	// ha-sidecar takes the class for one of the kernel's client, but the driver of the tests mounts with ceph-fuse.
+	metav1.SetMetaDataAnnotation(&class.ObjectMeta, volume.AnnotationAllowLostWrites, "true")
 }
 
 func setDriver(class *storagev1.StorageClass, kind string, parameters map[string]string) {

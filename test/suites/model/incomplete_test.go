@@ -120,3 +120,53 @@ func TestDetachNeedsNoKeepOffWhereNoLUNIsAtRisk(t *testing.T) {
 		})
 	}
 }
+
+func TestNetworkFenceLosesNoWriteOfTheKernelsCephFS(t *testing.T) {
+	const cephFS, rbd = "rook-ceph.cephfs.csi.ceph.com", "rook-ceph.rbd.csi.ceph.com"
+	neighbour := func(edit func(*v1.CSIPersistentVolumeSource)) func(*world) {
+		return func(w *world) {
+			w.ensureClass(cephFS, cephFS)
+			w.addClaim("files", cephFS, v1.ReadWriteMany)
+			fakeapi.Edit(w.api, "", "files", func(pv *v1.PersistentVolume) { edit(pv.Spec.CSI) })
+			w.api.Add(newPodWithClaim("files", "n1", "DaemonSet", "files"))
+		}
+	}
+	asIs := func(*v1.CSIPersistentVolumeSource) {}
+
+	for name, tc := range map[string]struct {
+		driver  string
+		prepare func(*world)
+		power   bool
+		stays   bool
+	}{
+		"the pod's own volume":   {driver: cephFS, stays: true},
+		"a neighbour's volume":   {driver: rbd, prepare: neighbour(asIs), stays: true},
+		"only RBD":               {driver: rbd},
+		"ceph-fuse":              {driver: rbd, prepare: neighbour(func(s *v1.CSIPersistentVolumeSource) { s.VolumeAttributes["mounter"] = "fuse" })},
+		"another Ceph cluster":   {driver: rbd, prepare: neighbour(func(s *v1.CSIPersistentVolumeSource) { s.VolumeAttributes["clusterID"] = "two" })},
+		"with a power fence too": {driver: cephFS, power: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := withNetwork
+			s.driver = tc.driver
+			s.prepare = tc.prepare
+			s.noPower = !tc.power
+			play(t, s, func(w *world) {
+				w.run(time.Minute)
+				forecast := w.forecastOfFence("db-1")
+				w.cut("n1")
+				if tc.stays {
+					w.wantRefusal(forecast, allowLostWrites)
+					w.awaitPage(2*time.Minute + scrapeEvery)
+					w.wantOnlyWriter("db-1", "n1")
+					w.do(func() { w.annotateClasses(allowLostWrites, "true") })
+				}
+
+				w.await("the pod runs elsewhere", 3*time.Minute, func() bool { return w.runsWell("db-1") })
+				if tc.power {
+					w.awaitCall("on n1")
+				}
+			})
+		})
+	}
+}
