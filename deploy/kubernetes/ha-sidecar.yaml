@@ -289,7 +289,7 @@ rules:
     resources: [statefulsets]
     verbs: [list]
   - apiGroups: [storage.k8s.io]
-    resources: [csidrivers, volumeattachments]
+    resources: [csidrivers, csinodes, volumeattachments]
     verbs: [list]
 ---
 # Source: ha-sidecar/templates/rbac-tolerations.yaml

@@ -12,9 +12,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	admissionv1 "k8s.io/api/admissionregistration/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/client-go/kubernetes/fake"
+	"k8s.io/component-helpers/auth/rbac/validation"
+	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
@@ -224,5 +229,27 @@ func TestPermissionsBeyondExternalAttacher(t *testing.T) {
 	})
 	if diff := cmp.Diff([]string{"events: create patch", "nodes: get list watch"}, lacks); diff != "" {
 		t.Errorf("what the roles lack (-want +got):\n%s", diff)
+	}
+}
+
+func TestStatusRoleSufficesWithoutALeader(t *testing.T) {
+	t.Parallel()
+	var rules []rbacv1.PolicyRule
+	for _, obj := range render(t, path(t), cluster()...) {
+		if obj.GetKind() == "ClusterRole" && strings.HasSuffix(obj.GetName(), "-status") {
+			rules = rulesOf(t, obj)
+		}
+	}
+
+	client := fake.NewClientset()
+	_, err := outage.Read(t.Context(), client, "", clock.RealClock{})
+	must(t, err)
+
+	for _, a := range client.Actions() {
+		resource := a.GetResource()
+		needed := rbacv1.PolicyRule{APIGroups: []string{resource.Group}, Resources: []string{resource.Resource}, Verbs: []string{a.GetVerb()}}
+		if covered, _ := validation.Covers(rules, []rbacv1.PolicyRule{needed}); !covered {
+			t.Errorf("the role may not %s %s", a.GetVerb(), resource.Resource)
+		}
 	}
 }

@@ -27,7 +27,7 @@ rules:
     resources: [statefulsets]
     verbs: [list]
   - apiGroups: [storage.k8s.io]
-    resources: [csidrivers, volumeattachments]
+    resources: [csidrivers, csinodes, volumeattachments]
     verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
