@@ -12,8 +12,6 @@ package catalog
 import (
 	"slices"
 	"strings"
-
-	v1 "k8s.io/api/core/v1"
 )
 
 // Fence is what a driver's source suggests.
@@ -167,8 +165,9 @@ func (d Driver) MayMapLUNs() bool { return d.Fence == Detach && d.Platform == ni
 
 // SyncsFalsely reports whether a volume is mounted with Linux's CephFS client. Its fsync reports success for the first
 // write of each file that Ceph refuses, so a network fence loses that write (ADR 68).
-func SyncsFalsely(source *v1.CSIPersistentVolumeSource) bool {
-	return strings.Contains(strings.ToLower(source.Driver), "cephfs.csi.ceph.com") && source.VolumeAttributes["mounter"] != "fuse"
+// attributes are those of the volume, or the parameters of its class.
+func SyncsFalsely(driver string, attributes map[string]string) bool {
+	return strings.Contains(strings.ToLower(driver), "cephfs.csi.ceph.com") && attributes["mounter"] != "fuse"
 }
 
 // OwnFailoverAdvice advises turning on the storage's own failover. It is empty unless that is off by default.

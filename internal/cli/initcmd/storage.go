@@ -108,6 +108,10 @@ func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
 	if proposed == classfence.Network {
 		advice = append(advice, "With Rook, that toleration belongs in the CephCluster's placement. deploy/recipes/rook-cluster/ceph-cluster.yaml is the patch.")
 	}
+	if catalog.SyncsFalsely(driver, class.Parameters) && class.Annotations[volume.AnnotationAllowLostWrites] != "true" {
+		row := move.FenceLosesWrites.Row()
+		advice = append(advice, "The network fence is not set while "+row.Meaning+". "+sentence(row.Remedy))
+	}
 	if known.Loses != "" {
 		advice = append(advice, known.OwnFailover+" may be all that moves a pod after a pulled cord, but it can lose "+known.Loses+". To accept that, "+known.TurnOn+".")
 	} else if known.OwnFailover != "" {

@@ -22,7 +22,10 @@ func (r Reader) FindLocalWrites(pod *v1.Pod) *v1.PersistentVolume {
 
 // FindFalseSync returns a volume of a pod whose client would acknowledge a write that a network fence has refused, or nil.
 func (r Reader) FindFalseSync(pod *v1.Pod) *v1.PersistentVolume {
-	return r.findUnacceptedLoss(pod, func(pv *v1.PersistentVolume) bool { return catalog.SyncsFalsely(kube.CSISource(pv)) })
+	return r.findUnacceptedLoss(pod, func(pv *v1.PersistentVolume) bool {
+		source := kube.CSISource(pv)
+		return catalog.SyncsFalsely(source.Driver, source.VolumeAttributes)
+	})
 }
 
 // findUnacceptedLoss returns a CSI volume that a pod can write, that loses writes, and whose StorageClass does not accept that.
