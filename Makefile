@@ -286,14 +286,14 @@ faults: $(RIG) $(ADDONS) $(BIN)/csi-attacher $(BIN)/snapshot-controller ## Kill 
 
 FIRST ?= 1
 HISTORIES ?= 1000
-PROPERTIES ?= TestRandomFaults TestMoreProtectionLosesNoRescue TestUntidyHistories TestNeverWorseThanKubernetesAlone TestOrdinaryDaysCostNothing TestSecondFailures TestOnCall TestRandomPlacements
+PROPERTIES ?= TestRandomFaults TestMoreProtectionLosesNoRescue TestUntidyHistories TestNeverWorseThanKubernetesAlone TestOrdinaryDaysCostNothing TestSecondFailures TestOnCall TestRandomPlacements TestCarelessUsers
 
 .PHONY: $(BIN)/model.test
 $(BIN)/model.test:
 	CGO_ENABLED=0 $(GO) test -vet=off -c -o $@ ./test/suites/model
 
 .PHONY: histories histories-twice
-histories: $(BIN)/model.test ## Check in 1000 random histories each that waits end, status is true, pages are needed, ordinary days stop nothing and second failures are as quick (FIRST=seed HISTORIES=100 PROPERTIES=TestX)
+histories: $(BIN)/model.test ## Check in 1000 random histories each that waits end, status is true, pages are needed, ordinary days stop nothing, second failures are as quick and careless users lose no data (FIRST=seed HISTORIES=100 PROPERTIES=TestX)
 	@./hack/histories.sh once $< $(FIRST) $(HISTORIES) $(PROPERTIES)
 
 histories-twice: $(BIN)/model.test ## Play each of those seeds twice, and compare the verdicts and the totals; takes the same variables

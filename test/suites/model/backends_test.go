@@ -96,15 +96,21 @@ func volumeOf(pod *v1.Pod) string {
 // detach has been tested with a disk, and the network fence with a share too.
 func (w *world) storeTestResults() {
 	results := &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: classfence.ResultsConfigMap}}
-	class := &storagev1.StorageClass{Provisioner: blockDriver}
 	if !w.untested {
-		results.Data = map[string]string{
-			classfence.ResultKey(class, classfence.Detach):             `{"version":1,"outcome":"Passed"}`,
-			classfence.ResultKey(class, classfence.Network):            `{"version":1,"outcome":"Passed"}`,
-			classfence.ResultKey(class, classfence.Network) + "-share": `{"version":1,"outcome":"Passed","sort":{"shared":true,"share":true}}`,
-		}
+		results.Data = testResults(classfence.Passed)
 	}
 	w.api.Add(results)
+}
+
+// testResults has one outcome for each storage fence of blockDriver.
+func testResults(outcome classfence.Outcome) map[string]string {
+	class := &storagev1.StorageClass{Provisioner: blockDriver}
+	result := `{"version":1,"outcome":"` + string(outcome) + `"`
+	return map[string]string{
+		classfence.ResultKey(class, classfence.Detach):             result + `}`,
+		classfence.ResultKey(class, classfence.Network):            result + `}`,
+		classfence.ResultKey(class, classfence.Network) + "-share": result + `,"sort":{"shared":true,"share":true}}`,
+	}
 }
 
 // ensureClass adds a StorageClass unless it exists. A class of blockDriver has the world's detach fence.

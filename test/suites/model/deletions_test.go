@@ -124,6 +124,7 @@ func (w *world) evictAfterToleration(node *v1.Node) {
 	}
 	for _, pod := range w.podsOn(node.Name) {
 		if time.Since(w.toleratedAt[pod.UID]) >= defaultToleration && pod.DeletionTimestamp == nil && !kube.IsMirror(pod) {
+			w.noteEviction(pod, state)
 			w.editPod(pod.Name, func(pod *v1.Pod) { markDisrupted(pod); terminate(pod) })
 		}
 	}

@@ -64,12 +64,16 @@
 //	nights        histories with one event, which no user attends to until the pager fires
 //	nightevents   those events
 //	responder     the user on call in those, who does what status prints
+//	careless      histories of a user who has set enforce and a fence, and nothing else
+//	omissions     those users
+//	losses        acknowledged writes, local disks and shared disks; checked in those histories
 //
 // TestRandomFaults plays random histories. TestVariants plays shorter ones several times, each time with one thing
 // added, and compares the outcomes. TestUntidyHistories also breaks what a fence needs, and judges the answers of
 // status. TestNeverWorseThanKubernetesAlone plays each history twice. TestOrdinaryDaysCostNothing plays each day with
 // each protection. TestSecondFailures plays a failure after another one, and in an untouched cluster.
-// TestOnCall leaves a failure unattended, judges the pager, and then follows status.
+// TestOnCall leaves a failure unattended, judges the pager, and then follows status. TestCarelessUsers leaves out
+// whatever a user can leave out, and allows no second writer and no loss.
 // For all of them, -histories=N plays more, and -first=SEED -histories=1 plays one again.
 // TestAccidentAtEachPoint plays a sample of its combinations, and all with -every=1.
 //

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -186,7 +188,7 @@ func (w *world) canGetSecondWriter(template *v1.Pod) bool {
 }
 
 // isAbandonedByKubernetes reports whether Kubernetes has evicted such a pod from a machine at the end of its
-// toleration. The second writer is then not the work of ha-sidecar.
+// toleration, and ha-sidecar could not have prevented that.
 func (w *world) isAbandonedByKubernetes(m *machine, template *v1.Pod) bool {
 	node := w.nodes[m.name]
 	if !w.canGetSecondWriter(template) || node == nil || hasOutOfService(node) {
@@ -194,8 +196,38 @@ func (w *world) isAbandonedByKubernetes(m *machine, template *v1.Pod) bool {
 	}
 
 	return slices.ContainsFunc(w.podsOn(m.name), func(pod *v1.Pod) bool {
-		return pod.UID == m.runs[template.Name] && podCondition(pod, v1.DisruptionTarget).Reason == "DeletionByTaintManager"
+		evicted := podCondition(pod, v1.DisruptionTarget).Reason == "DeletionByTaintManager"
+		return pod.UID == m.runs[template.Name] && evicted && !w.keepable.Has(pod.UID)
 	})
+}
+
+// noteWhetherGuarded records the seconds in which no leader can change the tolerations of a pod on a share.
+func (w *world) noteWhetherGuarded() {
+	for len(w.unguardedAt) > 0 && time.Since(w.unguardedAt[0]) >= defaultToleration {
+		w.unguardedAt = w.unguardedAt[1:]
+	}
+
+	leads := w.leader != nil && !w.leader.dead && !w.eagerPlanner
+	enforces := cmp.Or(w.mode, failover.ModeEnforce) == failover.ModeEnforce
+	hasOtherDrivers := slices.ContainsFunc(w.flags, func(flag string) bool {
+		return strings.HasPrefix(flag, "--drivers=") && !strings.Contains(flag, filesDriver)
+	})
+	mayPatch := !w.mayNotPatchPods && w.webhook == nil
+	if !leads || !enforces || hasOtherDrivers || !mayPatch || w.apiDown || time.Now().Before(w.leader.silentUntil) {
+		w.unguardedAt = append(w.unguardedAt, time.Now())
+	}
+}
+
+// noteEviction runs when the toleration of a pod ends. ha-sidecar could have kept the pod if its machine has answered
+// throughout, and a leader had the means for most of that time.
+func (w *world) noteEviction(pod *v1.Pod, state nodestate.State) {
+	m := w.machine(pod.Spec.NodeName)
+	answered := time.Since(m.unansweredAt) >= defaultToleration && !m.filtered && !w.rejectsProbes
+	guarded := time.Duration(len(w.unguardedAt))*time.Second < defaultToleration/2
+	acceptsTwoWriters := pod.Annotations[volume.AnnotationAllowUnsafe] == "true"
+	if state.Unknown() && answered && guarded && !acceptsTwoWriters {
+		w.keepable.Insert(pod.UID)
+	}
 }
 
 // isAzures reports whether a taint is the one that Azure gives each stopped VM.

@@ -42,6 +42,9 @@ func (w *world) isExcluded(m *machine) bool {
 		return true
 	}
 	canMove := func(pod *v1.Pod) bool {
+		if w.mustStay != nil && w.mustStay(pod) {
+			return false
+		}
 		return len(pod.Spec.Volumes) > 0 && !kube.Finished(pod) && !w.forced.Has(pod.UID) && w.findNode(pod) != ""
 	}
 	if slices.ContainsFunc(w.podsOn(m.name), canMove) && !isBeingFenced(node) {

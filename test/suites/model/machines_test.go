@@ -97,6 +97,8 @@ type machine struct {
 type ailments struct {
 	// isolated: while it is cut, it answers no packet at all.
 	isolated bool
+	// hibernates: it is isolated, and writes nothing for now. It counts as a writer, because its mounts work when it resumes.
+	hibernates bool
 	// cut: the kubelet sends nothing to the API server, and its containers go on. portWhileCut shows why: by default it hangs.
 	cut          bool
 	portWhileCut portState
@@ -240,6 +242,10 @@ func (m *machine) addressOf(name string) string {
 
 // reportInterfaces is the monitor of another driver, so that it says nothing about our volumes. All nodes have docker0.
 func (w *world) reportInterfaces(m *machine) {
+	if w.noAddresses {
+		return
+	}
+
 	report := volume.NodeReport{Network: &volume.NodeNetwork{BootID: m.bootID(), Interfaces: []string{m.address, m.bridge, "172.17.0.1"}}}
 	fakeapi.Edit(w.api, "", m.name, func(node *storagev1.CSINode) {
 		metav1.SetMetaDataAnnotation(&node.ObjectMeta, volume.NodeReportKey("other.example.com"), must(report.Encode()))

@@ -51,7 +51,7 @@ func (s *storage) serve() (stop func()) {
 // admits reports whether a machine's writes would reach a volume.
 func (s *storage) admits(m *machine, name string) bool {
 	switch {
-	case !needsAttachment(name):
+	case !needsAttachment(name), s.w.fenceDoesNothing:
 		return true
 	case s.fencesByUnpublish():
 		return s.shares.Has(name) || s.published.Has(publication{name, m.name})

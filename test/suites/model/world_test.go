@@ -93,6 +93,10 @@ type setup struct {
 	// untested leaves requireProof at its default, and stores no result of a test. In other worlds the storage fences
 	// have passed their tests, and a power file without requireProof accepts untested entries.
 	untested bool
+	// fenceDoesNothing is a storage that reports success for each detach and each network fence, and cuts no node off.
+	fenceDoesNothing bool
+	// noAddresses is a cluster in which no monitor reports the addresses of a node.
+	noAddresses bool
 	// writesHang keeps a fenced volume mounted until the next boot.
 	writesHang bool
 	// storageNodes run the daemons of the storage.
@@ -155,6 +159,8 @@ type world struct {
 	afterWrite func()
 	// onIntervention, if set, sees each deletion of a pod, each fence of a writer and each "off".
 	onIntervention func(intervention)
+	// mustStay, if set, reports whether no fence could move a pod safely. The limit does not hold such a pod back.
+	mustStay func(*v1.Pod) bool
 	// leader is ha-sidecar cluster, and besideDriver the sidecar. replicas has all processes so far.
 	leader, besideDriver *replica
 	replicas             []*replica
@@ -179,6 +185,10 @@ type world struct {
 	evictor, collector limitedClient
 	// toleratedAt is when each pod last tolerated its failed node without a time limit.
 	toleratedAt map[types.UID]time.Time
+	// unguardedAt has the seconds of the last defaultToleration in which no leader could change a pod's tolerations.
+	unguardedAt []time.Time
+	// keepable has the pods that Kubernetes has evicted although ha-sidecar could have kept them.
+	keepable sets.Set[types.UID]
 	// evicting has the pods whose taint eviction has begun, and forced those that ha-sidecar has deleted by force.
 	evicting, forced sets.Set[types.UID]
 	// lying is true if a device reports a machine as off that is not, or if a user causes two writers on purpose.
@@ -252,7 +262,7 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 			attaching: sets.New[types.UID](), evicting: sets.New[types.UID](), forced: sets.New[types.UID](), servedAt: map[member]time.Time{},
 			unwantedSince: map[types.UID]time.Time{}, unwanted: map[string]bool{}, ownFaults: map[string]ownFault{},
 			slowMounts: map[string]slowMount{}, toleratedAt: map[types.UID]time.Time{}, workloadNamespace: namespace,
-			unconfirmedOffs: map[string]offState{}, deniedEvictions: sets.New[types.UID](),
+			unconfirmedOffs: map[string]offState{}, deniedEvictions: sets.New[types.UID](), keepable: sets.New[types.UID](),
 			fragileWorkloads: fragileWorkloads{hadQuorumAt: map[string]time.Time{}},
 		}
 		w.storage, w.api.Special = newStorage(w), w.serveSpecially
@@ -351,6 +361,7 @@ func (w *world) step() {
 		w.runUser(m)
 		w.noteWhatWorks(m)
 	}
+	w.noteWhetherGuarded()
 	w.runKubernetes()
 	w.runAttacher()
 	w.checkWriters()
