@@ -99,7 +99,7 @@ func (c *Controller) reportOverdue(ctx context.Context, wait status.Wait) {
 	}
 	switch move.Reason(wait.Reason) {
 	case waitEmptying:
-		c.warnOnce(ctx, wait.Node, EventStaysOff, "The machine stays off until its pods and volumes have left it, and kubectl ha-sidecar status names them; "+wait.Remedy)
+		c.warnOnce(ctx, wait.Node, EventStaysOff, "The machine stays off while pods are still bound to the node, and kubectl ha-sidecar status names them; "+wait.Remedy)
 	case waitOn, waitBoot, waitUnidentified:
 		c.warnOnce(ctx, wait.Node, EventNotBack, fmt.Sprintf("The node is not back: %s; %s", wait.Message, wait.Remedy))
 	default:

@@ -218,7 +218,10 @@ func deniesAll(resource string) func(clienttesting.Action) error {
 func (w *world) recordEvent(e *v1.Event) {
 	event := e.InvolvedObject.Name + " " + e.Reason + ": " + e.Message
 	w.logf("    event %s", event)
-	if e.Namespace != namespace && strings.Contains(e.Message, " "+namespace+"/") {
+
+	// ha-sidecar's own objects are in the namespace of the workloads too.
+	message := strings.ReplaceAll(e.Message, namespace+"/ha-sidecar", "")
+	if e.Namespace != namespace && strings.Contains(message, " "+namespace+"/") {
 		w.t.Errorf("an event in namespace %s names an object of a tenant: %s", e.Namespace, event)
 	}
 
