@@ -126,7 +126,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 		volumes := m.states.report(now)
 		m.metrics.failing.Set(float64(countFailing(volumes)))
 		m.reports.set(volumes)
-		m.reports.setDisks(m.states.disks(m.cfg.Drivers))
+		m.reports.addDisks(m.states.disks(m.cfg.Drivers))
 		for waiting := true; waiting; {
 			select {
 			case <-ctx.Done():
@@ -148,6 +148,7 @@ func (m *Monitor) resume(ctx context.Context) bool {
 		report, err := m.reports.last(ctx)
 		if err == nil {
 			m.states.inherit(report)
+			m.reports.addDisks(report.Disks)
 			return true
 		}
 		if apierrors.IsNotFound(err) {

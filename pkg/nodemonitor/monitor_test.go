@@ -53,6 +53,21 @@ func TestReportNamesNetworkFilesystems(t *testing.T) {
 	})
 }
 
+func TestDisksOfAnEarlierBootStayInTheReport(t *testing.T) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
+		s.set(func() { s.fsTypes = map[volume.Handle]string{"a": "ext4", "b": "ext4"} })
+		s.sleep(time.Minute)
+
+		s.stop()
+		s.set(func() { s.results = map[volume.Handle]*volume.Condition{"b": nil} })
+		s.start()
+		s.sleep(time.Minute)
+		if got, want := s.report().Disks, []string{volume.DiskID(driver, "b"), volume.DiskID(driver, "a")}; !slices.Equal(got, want) {
+			t.Errorf("the disks are %q, want %q", got, want)
+		}
+	})
+}
+
 func TestReportNamesTheDisksThatWork(t *testing.T) {
 	run(t, []volume.Handle{"a", "b"}, func(s *fixture) {
 		s.set(func() { s.fsTypes = map[volume.Handle]string{"a": "nfs4", "b": "ext4"} })

@@ -28,6 +28,8 @@ const (
 	// A report over maxReportBytes loses its messages. Annotations are limited to 256 KiB, and a driver may
 	// have a long message for each volume.
 	maxReportBytes = 128 << 10
+	// maxGoneDisks bounds the disks in a report that are no longer mounted.
+	maxGoneDisks = 256
 	// requestTimeout bounds one request to the API server.
 	requestTimeout = 10 * time.Second
 )
@@ -94,14 +96,17 @@ func (r *reporter) set(volumes []volume.VolumeReport) {
 	}
 }
 
-// setDisks replaces the disks if there is a new one. That a disk has left is not worth a write.
-func (r *reporter) setDisks(disks []string) {
+// addDisks adds the disks that are new. That one has left is not worth a write, and it may be back after a reboot.
+func (r *reporter) addDisks(disks []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !sets.New(r.disks...).HasAll(disks...) {
-		r.disks = disks
-		runner.Signal(r.changed)
+	if sets.New(r.disks...).HasAll(disks...) {
+		return
 	}
+
+	gone := slices.DeleteFunc(slices.Clone(r.disks), sets.New(disks...).Has)
+	r.disks = slices.Concat(disks, gone[:min(len(gone), maxGoneDisks)])
+	runner.Signal(r.changed)
 }
 
 func (r *reporter) setNetwork(network *volume.NodeNetwork) {

@@ -94,7 +94,9 @@ func (w *world) startMonitor(m *machine, drivers volume.Drivers) *monitor {
 	offset := time.Duration(7*slices.Index(w.machines, m)) * time.Second
 	mon.listAt = time.Now().Add(offset % nodemonitor.DefaultInterval)
 
-	for _, entry := range w.nodeReport(m, drivers.Name()).Volumes {
+	last := w.nodeReport(m, drivers.Name())
+	mon.written.Disks = last.Disks
+	for _, entry := range last.Volumes {
 		if entry.Condition != nil {
 			mon.inherited.Insert(entry.Handles...)
 		}
@@ -303,19 +305,15 @@ func (mon *monitor) volumes() (entries []volume.VolumeReport) {
 	return entries
 }
 
-// disks lists the mounted disks if one of them is new, and otherwise those of the last report.
-func (mon *monitor) disks() (ids []string) {
+// disks lists the mounted disks, and those of the last report.
+func (mon *monitor) disks() []string {
+	ids := sets.New(mon.written.Disks...)
 	for workload, mount := range mon.mounts {
 		if needsAttachment(workload) {
-			ids = append(ids, volume.DiskID(mon.drivers.Split(mount.handle)))
+			ids.Insert(volume.DiskID(mon.drivers.Split(mount.handle)))
 		}
 	}
-
-	if sets.New(mon.written.Disks...).HasAll(ids...) {
-		return mon.written.Disks
-	}
-	slices.Sort(ids)
-	return ids
+	return sets.List(ids)
 }
 
 // report writes the first report and each change. While a volume fails, it also renews the report.
