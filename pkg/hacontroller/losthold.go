@@ -6,7 +6,6 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/holdstore"
@@ -28,13 +27,10 @@ func (hac *HAController) newHoldStore() *holdstore.Store {
 	return holdstore.New(cfg)
 }
 
-// LoadHolds tries once to read the holds that earlier leaders have stored, so that AwaitsHold knows them before Run does.
+// LoadHolds waits until the holds that earlier leaders have stored are read, so that AwaitsHold knows them before Run does.
 func (hac *HAController) LoadHolds(ctx context.Context) {
-	if hac.configErr != nil {
-		return
-	}
-	if err := hac.holds.Load(ctx); err != nil {
-		klog.FromContext(ctx).Error(err, "Failed to read the holds of deleted Nodes, will retry")
+	if hac.configErr == nil {
+		hac.holds.AwaitLoad(ctx)
 	}
 }
 

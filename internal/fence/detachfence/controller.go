@@ -265,7 +265,7 @@ func (f *Fencer) store(ctx context.Context) error {
 
 	// An entry that can no longer be derived may be all that is left of a fence, as when the Node was deleted with its hold.
 	for name, value := range cm.Data {
-		if _, derived := data[name]; !derived && f.lasts(ctx, name, value) {
+		if _, derived := data[name]; !derived && f.lasts(ctx, name, value, len(cm.Data) > manyEntries) {
 			data[name] = f.withDriver(value)
 		}
 	}
@@ -324,8 +324,8 @@ func (f *Fencer) withDriver(value string) string {
 	return value
 }
 
-// lasts reports whether a key of the ConfigMap must stay.
-func (f *Fencer) lasts(ctx context.Context, name, value string) bool {
+// lasts reports whether a key of the ConfigMap must stay. isCrowded is true if the ConfigMap has many.
+func (f *Fencer) lasts(ctx context.Context, name, value string, isCrowded bool) bool {
 	e, ok := parseEntry(value)
 
 	// A value that cannot be read may protect a node, and stays. Only the probe keys of earlier processes go.
@@ -339,7 +339,8 @@ func (f *Fencer) lasts(ctx context.Context, name, value string) bool {
 
 	pv, _ := f.volumes.Get(e.PV) // both are nil if they are missing
 	node, _ := f.nodes.Get(e.Node)
-	if !e.hasEnded(node, pv != nil) {
+	expendable := isCrowded && pv == nil
+	if !e.hasEnded(node, expendable) {
 		return true
 	}
 
@@ -349,5 +350,5 @@ func (f *Fencer) lasts(ctx context.Context, name, value string) bool {
 		node = nil
 		err = nil
 	}
-	return err != nil || !e.hasEnded(node, pv != nil)
+	return err != nil || !e.hasEnded(node, expendable)
 }

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -198,9 +200,9 @@ func TestCleanupNamesTheNodesThatMayHaveAFencedMount(t *testing.T) {
 
 func TestEndedEntryIsRemovedAlthoughNoneMayBeAdded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		api := fakeapi.New(recorded(), &v1.ConfigMap{
+		api := fakeapi.New(recorded(), &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "released", UID: "1"}}, &v1.ConfigMap{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: ConfigMap},
-			Data:       map[string]string{"ended": entry{PV: "gone", Node: "gone"}.encode(), "kept": "of a later version"},
+			Data:       map[string]string{"ended": entry{PV: "gone", Node: "released", NodeUID: "1"}.encode(), "kept": "of a later version"},
 		})
 		api.PrependReactor("update", "configmaps", func(a clienttesting.Action) (bool, runtime.Object, error) {
 			_, adds := a.(clienttesting.UpdateAction).GetObject().(*v1.ConfigMap).Data["va"]
@@ -211,4 +213,23 @@ func TestEndedEntryIsRemovedAlthoughNoneMayBeAdded(t *testing.T) {
 			t.Errorf("the entries are %v, and the error is %v", data, err)
 		}
 	})
+}
+
+func TestEntriesOfDeletedNodesAndVolumesGoOnlyIfThereAreMany(t *testing.T) {
+	for count, want := range map[int]int{manyEntries: manyEntries, manyEntries + 1: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			data := map[string]string{}
+			for i := range count {
+				data[strconv.Itoa(i)] = entry{PV: "gone", Node: "gone"}.encode()
+			}
+			api := fakeapi.New(&v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: ConfigMap}, Data: data})
+
+			err := start(t, api).store(t.Context())
+			left := fakeapi.Get[v1.ConfigMap](api, "ns", ConfigMap).Data
+			maps.DeleteFunc(left, func(key, _ string) bool { return strings.HasPrefix(key, probePrefix) })
+			if len(left) != want || err != nil {
+				t.Errorf("%d of %d entries are left, want %d; the error is %v", len(left), count, want, err)
+			}
+		})
+	}
 }

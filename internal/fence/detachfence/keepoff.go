@@ -16,7 +16,11 @@ import (
 // ConfigMap has a key for each fenced VolumeAttachment, which the admission policy reads. The value is an entry as JSON.
 const ConfigMap = "ha-sidecar-keep-off"
 
-const entryVersion = 1
+const (
+	entryVersion = 1
+	// Above manyEntries, those go whose Node and PersistentVolume are both deleted. Most deleted Nodes never return.
+	manyEntries = 1000
+)
 
 // entry keeps all volumes of a driver off a node that may still have one mounted. It repeats the hold, and outlives
 // a deleted Node.
@@ -54,13 +58,13 @@ func (e entry) isHeldBy(node *v1.Node) bool {
 }
 
 // hasEnded reports whether the volume may be attached to the node again. node is nil if the Node was deleted.
-func (e entry) hasEnded(node *v1.Node, volumeExists bool) bool {
+func (e entry) hasEnded(node *v1.Node, expendable bool) bool {
 	switch {
 	case e.isHeldBy(node):
 		return false
 	case node == nil:
-		// The machine may come back with the old mount, as long as the volume exists.
-		return !volumeExists
+		// The machine may come back with the old mount, which outlives its volume too.
+		return expendable
 	case node.UID == e.NodeUID:
 		// This Node had the hold, which ends only when the old mount is gone.
 		return true

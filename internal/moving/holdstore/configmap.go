@@ -22,6 +22,8 @@ import (
 
 const (
 	formatVersion = 1
+	// Above manyHolds, those are not stored whose fenced volumes have all been deleted.
+	manyHolds = 100
 
 	requestTimeout = 5 * time.Second
 	retryMin       = time.Second
@@ -81,6 +83,16 @@ func (s *Store) Load(ctx context.Context) error {
 	return nil
 }
 
+// AwaitLoad calls Load until it succeeds, or ctx ends. Without the right to read the holds, it does not wait.
+func (s *Store) AwaitLoad(ctx context.Context) {
+	retry(ctx, func(ctx context.Context) error {
+		if err := s.Load(ctx); !apierrors.IsForbidden(err) {
+			return err
+		}
+		return nil
+	})
+}
+
 // Run keeps the ConfigMap up to date until ctx ends. The caches must have synced. It calls loaded once Load has succeeded.
 func (s *Store) Run(ctx context.Context, loaded func()) {
 	if s.cfg.ConfigMaps == nil || !retry(ctx, s.Load) {
@@ -105,7 +117,7 @@ func retry(ctx context.Context, step func(context.Context) error) bool {
 			return true
 		}
 
-		klog.FromContext(ctx).V(2).Info("The holds would not outlive their Nodes and this process, will retry", "reason", err.Error())
+		klog.FromContext(ctx).Error(err, "Failed to read or store the holds of deleted Nodes, will retry")
 		select {
 		case <-time.After(backoff.Exponential(retryMin, retryMax, failures)):
 		case <-ctx.Done():
@@ -154,8 +166,13 @@ func (s *Store) wantedData() map[string]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, node := range s.held {
-		// Most deleted Nodes never return. Their entries end with their volumes, or the ConfigMap would only grow.
-		if h := hold.Of(node, s.cfg.Driver); h.Err != nil || slices.ContainsFunc(h.Fenced(), s.exists) {
+		h := hold.Of(node, s.cfg.Driver)
+		if h.Err == nil && len(h.Fenced()) == 0 {
+			continue
+		}
+
+		// A mount outlives its PersistentVolume. But most deleted Nodes never return, and the ConfigMap must not only grow.
+		if len(s.held) <= manyHolds || h.Err != nil || slices.ContainsFunc(h.Fenced(), s.exists) {
 			data[name] = encode(node, s.cfg.Driver)
 		}
 	}

@@ -1,12 +1,15 @@
 package model
 
 import (
+	"strings"
 	"testing"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
 // This file has a Node that is deleted after a fence, and whose kubelet registers again.
@@ -16,6 +19,17 @@ func (w *world) delayList(resource string, d time.Duration) {
 	until := time.Now().Add(d)
 	w.api.SetFault(func(a clienttesting.Action) (before, after error) {
 		if a.GetResource().Resource == resource && a.GetVerb() != "get" && time.Now().Before(until) {
+			return errCut, nil
+		}
+		return nil, nil
+	})
+}
+
+func (w *world) failReadsOfHolds(d time.Duration) {
+	until := time.Now().Add(d)
+	w.api.SetFault(func(a clienttesting.Action) (before, after error) {
+		get, isGet := a.(clienttesting.GetAction)
+		if isGet && strings.HasPrefix(get.GetName(), "ha-sidecar-holds") && time.Now().Before(until) {
 			return errCut, nil
 		}
 		return nil, nil
@@ -32,6 +46,12 @@ func TestHoldOutlivesItsNodeAndTheProcess(t *testing.T) {
 		}
 	}
 	remove := func(w *world) { w.removeNode(w.machine("n1")) }
+	deleteVolume := func(w *world) {
+		fakeapi.Delete[v1.PersistentVolumeClaim](w.api, namespace, "db-1")
+		fakeapi.Delete[v1.PersistentVolume](w.api, "", "db-1")
+	}
+	scaleDown := func(w *world) { w.keepWorkloads("db-0", "db-2", "db-3", "db-4", "files-0") }
+	failReads := func(w *world) { w.failReadsOfHolds(150 * time.Second) }
 	register := func(w *world) {
 		w.reconnect(w.machine("n1"))
 		w.addWorkload("db-other", "n1", blockDriver)
@@ -40,10 +60,12 @@ func TestHoldOutlivesItsNodeAndTheProcess(t *testing.T) {
 	// The steps of one list happen in the same second.
 	type steps = []func(*world)
 	for name, sequence := range map[string][]steps{
-		"a restart after the deletion":   {{remove}, {killAll}, {register}},
-		"a deletion while no leader ran": {{killAll, remove}, {register}},
-		"all of it while no leader ran":  {{killAll, remove, register}},
-		"it registers during a restart":  {{remove}, {killAll}, {killAll, register}},
+		"a restart after the deletion":      {{remove}, {killAll}, {register}},
+		"a deletion while no leader ran":    {{killAll, remove}, {register}},
+		"all of it while no leader ran":     {{killAll, remove, register}},
+		"it registers during a restart":     {{remove}, {killAll}, {killAll, register}},
+		"the fenced volume is deleted":      {{scaleDown}, {deleteVolume}, {remove}, {killAll}, {register}},
+		"the holds cannot be read at first": {{remove}, {killAll, failReads}, {register}},
 	} {
 		for fence, s := range map[string]setup{"detach": withDetach, "unpublish": withUnpublish} {
 			t.Run(name+", "+fence, func(t *testing.T) {
