@@ -23,10 +23,13 @@ type Fate struct {
 
 // FateOf returns what becomes of a pod if its node is unreachable, and ha-sidecar neither fences that node nor keeps
 // the pod from its eviction.
-func (r Reader) FateOf(pod *v1.Pod) Fate {
+func (r Reader) FateOf(pod *v1.Pod) Fate { return r.FateUnder(pod, v1.TaintNodeUnreachable) }
+
+// FateUnder is FateOf for a node that has the NoExecute taint with this key, and cannot stop its pods.
+func (r Reader) FateUnder(pod *v1.Pod, taint string) Fate {
 	// Other controllers, such as a StatefulSet, wait until the old pod is gone. Only its kubelet can confirm that.
 	replacesAtOnce := IsOwnedBy(pod, "ReplicaSet") || IsOwnedBy(pod, "ReplicationController") || IsOwnedBy(pod, "Job")
-	after, isEvicted := evictedAfter(pod)
+	after, isEvicted := evictedAfter(pod, taint)
 	if !replacesAtOnce || !isEvicted || kube.Finished(pod) {
 		return Fate{}
 	}
@@ -52,11 +55,11 @@ func withoutEphemeralVolumes(pod *v1.Pod) *v1.Pod {
 	return &copied
 }
 
-// evictedAfter returns how long a pod tolerates an unreachable node. Kubernetes' admission adds a toleration for five
+// evictedAfter returns how long a pod tolerates a taint of a failed node. Kubernetes' admission adds a toleration for five
 // minutes to a pod that has none.
-func evictedAfter(pod *v1.Pod) (after time.Duration, isEvicted bool) {
+func evictedAfter(pod *v1.Pod, taint string) (after time.Duration, isEvicted bool) {
 	tolerations := ownTolerations(pod)
-	i := findToleration(tolerations, v1.TaintNodeUnreachable)
+	i := findToleration(tolerations, taint)
 	if i < 0 {
 		return 0, true
 	}

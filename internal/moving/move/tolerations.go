@@ -24,20 +24,22 @@ type savedTolerations struct {
 	Tolerations []v1.Toleration `json:"tolerations"`
 }
 
-// IsKeptFromEviction reports whether any ha-sidecar has made the tolerations of a pod endless.
-func IsKeptFromEviction(pod *v1.Pod) bool {
-	for key := range pod.Annotations {
-		if strings.HasPrefix(key, tolerationsKeyPrefix) {
-			return true
-		}
-	}
-	return false
+// HasTimeLimit reports whether a pod tolerates a failed node only for a while.
+func HasTimeLimit(pod *v1.Pod) bool {
+	_, saved := EndlessTolerations(pod.Spec.Tolerations)
+	return saved != ""
 }
 
-// EndlessTolerations returns the pod's tolerations without the time limits after which Kubernetes evicts it from a failed
-// node, and the annotation's value that saves those. The value is empty if the pod has no such limit.
-func EndlessTolerations(pod *v1.Pod) (tolerations []v1.Toleration, annotation string) {
-	tolerations = slices.Clone(pod.Spec.Tolerations)
+// IsKeptFromEviction reports whether any ha-sidecar has made the tolerations of a pod endless.
+func IsKeptFromEviction(pod *v1.Pod) bool {
+	_, saved := EndlessTolerations(ownTolerations(pod))
+	return saved != "" && !HasTimeLimit(pod)
+}
+
+// EndlessTolerations returns tolerations without the time limits after which Kubernetes evicts a pod from a failed
+// node, and the annotation's value that saves those. The value is empty if there is no such limit.
+func EndlessTolerations(limited []v1.Toleration) (tolerations []v1.Toleration, annotation string) {
+	tolerations = slices.Clone(limited)
 	saved := savedTolerations{Version: tolerationsVersion}
 	for _, taint := range []string{v1.TaintNodeUnreachable, v1.TaintNodeNotReady} {
 		if i := findToleration(tolerations, taint); i >= 0 && tolerations[i].TolerationSeconds != nil {

@@ -25,8 +25,7 @@ func TestEndlessTolerationsCanBeRestored(t *testing.T) {
 		"only the first counts": {list{tolerating(unreachable, 30), tolerating(unreachable, 300)}, list{tolerating(unreachable), tolerating(unreachable, 300)}},
 		"one is endless":        {list{tolerating(notReady), tolerating(unreachable, 0)}, list{tolerating(notReady), tolerating(unreachable)}},
 	} {
-		pod := &v1.Pod{Spec: v1.PodSpec{Tolerations: tc.own}}
-		endless, saved := EndlessTolerations(pod)
+		endless, saved := EndlessTolerations(tc.own)
 		if diff := cmp.Diff(tc.endless, endless); diff != "" {
 			t.Errorf("%s: the endless tolerations differ:\n%s", name, diff)
 		}

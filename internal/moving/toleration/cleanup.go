@@ -39,7 +39,7 @@ func putAllBack(ctx context.Context, client kubernetes.Interface, key string, ou
 		switch err := putBack(ctx, client, pod, key); {
 		case err == nil:
 			_, _ = fmt.Fprintf(out, "Kubernetes may evict pod %s again. If node %s still runs without its kubelet, that starts a second writer.\n", move.PodName(pod), pod.Spec.NodeName)
-		case isOwnFault(err):
+		case isOwnFault(err), !move.IsKeptFromEviction(pod):
 			// Any user can write the annotation on a pod, which must not make the uninstall fail.
 			_, _ = fmt.Fprintf(out, "Left a pod as it is: %v\n", err)
 		case !apierrors.IsNotFound(err):

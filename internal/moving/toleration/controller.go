@@ -3,6 +3,7 @@ package toleration
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -21,6 +22,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -35,6 +37,8 @@ const (
 	retryAfter = 30 * time.Second
 	// patchesAtOnce bounds the requests in flight.
 	patchesAtOnce = 8
+	// maxMessage bounds an event's message, in bytes.
+	maxMessage = 1000
 )
 
 // Config configures a Controller. The caller runs the informers.
@@ -59,10 +63,10 @@ type Controller struct {
 	reader     move.Reader
 	nodes      corelisters.NodeLister
 	podsByNode kube.Index[v1.Pod]
-	// keptPods has the pods with that annotation under "", and hungNodes the nodes whose container runtime hangs.
-	keptPods  kube.Index[v1.Pod]
-	hungNodes kube.Index[v1.Node]
-	synced    []cache.DoneChecker
+	// keptPods has the pods with that annotation under "", and nodesWithoutRuntime the nodes whose container runtime fails.
+	keptPods            kube.Index[v1.Pod]
+	nodesWithoutRuntime kube.Index[v1.Node]
+	synced              []cache.DoneChecker
 	// failed has the UIDs of the pods whose last patch has failed, for retryAfter.
 	failed *utilcache.Expiring
 }
@@ -84,7 +88,7 @@ func New(cfg Config) (*Controller, error) {
 	c.reader.Objects, errs[0] = move.CachedObjects(cfg.Informers, cfg.StatefulSets)
 	c.podsByNode, errs[1] = kube.PodsByNode(core.Pods().Informer())
 	c.keptPods, errs[2] = kube.NewIndex(core.Pods().Informer(), "toleration/kept", indexIf(c.isKept))
-	c.hungNodes, errs[3] = kube.NewIndex(core.Nodes().Informer(), "toleration/hung", indexIf(hasHungRuntime))
+	c.nodesWithoutRuntime, errs[3] = kube.NewIndex(core.Nodes().Informer(), "toleration/runtime", indexIf(lacksRuntime))
 	return c, errors.Join(errs[:]...)
 }
 
@@ -98,7 +102,7 @@ func indexIf[T any](matches func(*T) bool) func(*T) []string {
 	}
 }
 
-func hasHungRuntime(node *v1.Node) bool { return nodestate.Reported(node).RuntimeHangs }
+func lacksRuntime(node *v1.Node) bool { return nodestate.Reported(node).RuntimeFails }
 
 func (c *Controller) isKept(pod *v1.Pod) bool { return metav1.HasAnnotation(pod.ObjectMeta, c.key) }
 
@@ -114,7 +118,7 @@ func (c *Controller) Run(ctx context.Context) error {
 func (c *Controller) reconcile(ctx context.Context) {
 	evidence := c.cfg.Evidence()
 	nodes := slices.Collect(maps.Keys(evidence.Machines))
-	for _, node := range c.hungNodes("") {
+	for _, node := range c.nodesWithoutRuntime("") {
 		nodes = append(nodes, node.Name)
 	}
 
@@ -127,7 +131,7 @@ func (c *Controller) reconcile(ctx context.Context) {
 	slices.Sort(nodes)
 	for _, node := range slices.Compact(nodes) {
 		for _, pod := range c.podsByNode(node) {
-			if !move.IsKeptFromEviction(pod) && c.shouldKeep(pod, evidence) {
+			if move.HasTimeLimit(pod) && c.shouldKeep(pod, evidence) {
 				patches.Go(func() error { return c.try(ctx, pod, c.keep) })
 			}
 		}
@@ -156,17 +160,16 @@ func (c *Controller) try(ctx context.Context, pod *v1.Pod, change func(context.C
 	}
 
 	c.failed.Set(pod.UID, struct{}{}, retryAfter)
+	c.cfg.Recorder.Event(pod, v1.EventTypeWarning, ReasonPatchFailed, text.Truncate("Failed at "+err.Error(), maxMessage))
 	return err
 }
 
 func (c *Controller) keep(ctx context.Context, pod *v1.Pod) error {
-	tolerations, saved := move.EndlessTolerations(pod)
-	if saved == "" {
-		klog.FromContext(ctx).V(4).Info("Not keeping a pod, because it does not tolerate its failed node at all", "pod", klog.KObj(pod))
-		return nil
-	}
+	// The pod may have the annotation already, if it is a copy of a kept pod, or a user has put one of its limits back.
+	own, _ := move.RestoredTolerations(pod.Spec.Tolerations, pod.Annotations[c.key]) // unchanged without a valid value
+	tolerations, saved := move.EndlessTolerations(own)
 	if err := patch(ctx, c.cfg.Client, pod, tolerations, c.key, &saved); err != nil {
-		return err
+		return fmt.Errorf("keeping Kubernetes from starting a second writer: %w; allow that change, or scale the workload to zero", err)
 	}
 
 	klog.FromContext(ctx).Info("Keeping Kubernetes from evicting a pod whose machine still runs", "pod", klog.KObj(pod), "node", pod.Spec.NodeName)
@@ -178,7 +181,7 @@ func (c *Controller) keep(ctx context.Context, pod *v1.Pod) error {
 
 func (c *Controller) letGo(ctx context.Context, pod *v1.Pod) error {
 	if err := putBack(ctx, c.cfg.Client, pod, c.key); err != nil {
-		return err
+		return fmt.Errorf("letting Kubernetes evict the pod again: %w; allow that change, or run ha-sidecar cleanup with an administrator's rights", err)
 	}
 
 	klog.FromContext(ctx).Info("Put back the tolerations of a pod", "pod", klog.KObj(pod), "node", pod.Spec.NodeName)

@@ -19,14 +19,12 @@ const shortestToleration = 10 * time.Second
 // deleted. isKept is the answer while the probes show nothing, as after a change of leader.
 func needsKeeping(node *v1.Node, evidence volume.NodeEvidence, isKept bool) bool {
 	state := nodestate.Reported(node)
-	if state.Deleted() || state.OffTaint != "" {
+	if state.Deleted() || !state.MayRun() {
 		return false
 	}
 
-	// The taint outlasts the condition by some seconds, in which a short toleration would evict a pod that is back.
-	isUnreachable := state.Unknown() || slices.ContainsFunc(node.Spec.Taints, isUnreachableTaint)
-	if !isUnreachable {
-		return state.RuntimeHangs
+	if evictingTaint(node) == v1.TaintNodeNotReady {
+		return state.RuntimeFails
 	}
 
 	machine, isProbed := evidence.Machines[node.Name]
@@ -36,6 +34,15 @@ func needsKeeping(node *v1.Node, evidence volume.NodeEvidence, isKept bool) bool
 
 	// The machine of a silent node has probably lost power, and then only the eviction brings its pods back.
 	return machine.Answers
+}
+
+// evictingTaint returns the key of the taint for which Kubernetes would evict the pods of a node that has failed.
+func evictingTaint(node *v1.Node) string {
+	// The taint outlasts the condition by some seconds, in which a short toleration would evict a pod that is back.
+	if nodestate.Reported(node).Unknown() || slices.ContainsFunc(node.Spec.Taints, isUnreachableTaint) {
+		return v1.TaintNodeUnreachable
+	}
+	return v1.TaintNodeNotReady
 }
 
 func isUnreachableTaint(taint v1.Taint) bool {
@@ -48,7 +55,7 @@ func (c *Controller) shouldKeep(pod *v1.Pod, evidence volume.NodeEvidence) bool 
 	if pod.DeletionTimestamp != nil || !needsKeeping(node, evidence, c.isKept(pod)) {
 		return false
 	}
-	return c.covers(pod) && c.reader.FateOf(pod).SecondWriter
+	return c.covers(pod) && c.reader.FateUnder(pod, evictingTaint(node)).SecondWriter
 }
 
 // covers reports whether this process may keep a pod. ha-sidecar cluster also covers the volumes without a CSI driver.

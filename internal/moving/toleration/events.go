@@ -4,4 +4,5 @@ package toleration
 const (
 	ReasonEvictionPrevented = "EvictionPrevented"
 	ReasonEvictionAllowed   = "EvictionAllowed"
+	ReasonPatchFailed       = "TolerationsNotChanged"
 )

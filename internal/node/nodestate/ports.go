@@ -114,7 +114,7 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 		switch late := seen.isLate(now); {
 		case !late && p.refuses():
 			interval = 0 // until the next renewal shows who refuses
-		case !late && p.answers(), late && l.isKnownOff(name):
+		case !late && p.answers(), late && !Reported(l.node(name)).MayRun():
 			continue
 		case !late && p.missedSince.After(seen.at):
 			interval = 0

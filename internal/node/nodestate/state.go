@@ -53,6 +53,8 @@ type State struct {
 	ShowsLife bool
 	// RuntimeHangs is true if the kubelet reports that its container runtime has stopped answering.
 	RuntimeHangs bool
+	// RuntimeFails is true then too, and if the runtime is down or has yet to answer a kubelet that has just started.
+	RuntimeFails bool
 	BootID       string
 	// Since is when the Ready condition last changed, by another machine's clock.
 	Since time.Time
@@ -77,6 +79,7 @@ func Of(node *v1.Node, heartbeat Heartbeat, trust Trust) State {
 		s.condition, s.Since = conditionOf(node)
 		s.OffTaint = s.findOffTaint(node, true)
 		s.RuntimeHangs = s.condition == notReady && readyMessageHas(node, hungRuntimeMessage)
+		s.RuntimeFails = s.condition == notReady && slices.ContainsFunc(runtimeMessages, func(text string) bool { return readyMessageHas(node, text) })
 	}
 
 	s.Off = s.whyOff(node, trust)
@@ -105,6 +108,12 @@ func conditionOf(node *v1.Node) (condition, time.Time) {
 // hungRuntimeMessage is part of the Ready condition's message once the runtime has not answered for three minutes. A
 // kubelet that has only just started words it differently.
 const hungRuntimeMessage = "pleg was last seen active"
+
+// runtimeMessages are all that a kubelet says of a runtime that does not answer. It then cannot stop any container.
+var runtimeMessages = []string{hungRuntimeMessage, "pleg has yet to be successful", "container runtime is down"}
+
+// MayRun reports whether the node's machine may run, or resume, as far as its taints show.
+func (s State) MayRun() bool { return s.OffTaint == "" || s.OffTaint == taintShutdown }
 
 // readyMessageHas reports whether the message of a node's Ready condition has a text.
 func readyMessageHas(node *v1.Node, text string) bool {

@@ -30,7 +30,7 @@ func cleanupHook(t *testing.T, namespace string) []*unstructured.Unstructured {
 // keepFromEviction changes a pod as the leader does.
 func keepFromEviction(driver string) podChange {
 	return func(pod *v1.Pod) {
-		pod.Spec.Tolerations, pod.Annotations[move.TolerationsKey(driver)] = move.EndlessTolerations(pod)
+		pod.Spec.Tolerations, pod.Annotations[move.TolerationsKey(driver)] = move.EndlessTolerations(pod.Spec.Tolerations)
 	}
 }
 

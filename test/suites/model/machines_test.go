@@ -25,6 +25,8 @@ const renewInterval = 10 * time.Second
 // machine is a computer with a kubelet.
 type machine struct {
 	name, address string
+	// notReadyMessage is the message of Ready=False.
+	notReadyMessage string
 	// bridge is its address on the pod network.
 	bridge     string
 	providerID string

@@ -58,6 +58,7 @@ func (m *machine) relistIsOverdue() bool {
 // readiness is the condition Ready as a machine's kubelet reports it.
 func (m *machine) readiness() v1.NodeCondition {
 	condition := ready(conditionOf(!m.notReady))[0]
+	condition.Message = m.notReadyMessage
 	if m.relistIsOverdue() {
 		condition.Status = v1.ConditionFalse
 		condition.Reason = "KubeletNotReady"

@@ -176,6 +176,87 @@ func TestCleanupPutsTolerationsBack(t *testing.T) {
 	})
 }
 
+func TestForgedAnnotationFailsNoCleanup(t *testing.T) {
+	play(t, setup{noPower: true, mayNotPatchPods: true}, func(w *world) {
+		w.do(func() {
+			w.kill(24 * time.Hour)
+			w.editPod("web", func(pod *v1.Pod) {
+				pod.Annotations = map[string]string{"tolerations.ha-sidecar.io/cluster": `{"version":1}`}
+			})
+		})
+		if out, err := w.command(0, "cleanup"); err != nil {
+			t.Errorf("the cleanup ends with error %v after\n%s", err, out)
+		}
+	})
+}
+
+func TestPodIsKeptWhileItsRuntimeCannotStopIt(t *testing.T) {
+	const hung = "PLEG is not healthy: pleg was last seen active 3m1s ago; threshold is 3m0s"
+	asIs := func(*v1.Pod) {}
+	annotated := func(key string) func(*v1.Pod) {
+		return func(pod *v1.Pod) {
+			pod.Annotations = map[string]string{"tolerations.ha-sidecar.io/" + key: `{"version":1}`}
+		}
+	}
+
+	for name, tc := range map[string]struct {
+		message string
+		edit    func(*v1.Pod)
+		isKept  bool
+	}{
+		"the runtime is down":                 {"container runtime is down", asIs, true},
+		"the kubelet has been restarted":      {"PLEG is not healthy: pleg has yet to be successful", asIs, true},
+		"only the network plugin is missing":  {"container runtime network not ready: NetworkReady=false", asIs, false},
+		"it tolerates an unreachable node":    {hung, func(pod *v1.Pod) { pod.Spec.Tolerations[1].TolerationSeconds = nil }, true},
+		"it has the annotation of another":    {hung, annotated("old.example.com"), true},
+		"it has a copy of our own annotation": {hung, annotated("cluster"), true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, withFileUser(setup{noPower: true}), func(w *world) {
+				isKept := func() bool { return w.pods[notesPod].Spec.Tolerations[0].TolerationSeconds == nil }
+				w.do(func() { w.editPod(notesPod, tc.edit) })
+				w.run(time.Minute)
+
+				w.each(func(m *machine) { m.notReady, m.notReadyMessage = true, tc.message }, "n4")
+				w.run(time.Minute)
+				w.await("the pod is kept only if it cannot be stopped", 0, func() bool { return isKept() == tc.isKept })
+
+				w.each(func(m *machine) { m.notReady, m.notReadyMessage = false, "" }, "n4")
+				w.await("the pod has its limit back", time.Minute, func() bool { return !isKept() })
+			})
+		})
+	}
+}
+
+func TestPodIsKeptOnAMachineThatResumesWithoutItsKubelet(t *testing.T) {
+	play(t, withFileUser(setup{platform: "proxmox", noPower: true}), func(w *world) {
+		w.do(func() { w.keepWorkloads("notes") })
+		w.run(time.Minute)
+		w.hibernate("n4")
+		w.run(30 * time.Second)
+
+		w.each(func(m *machine) { m.isolated = false; loseAPIServer(m) }, "n4")
+		w.wantOnlyWriter("notes", "n4")
+	})
+}
+
+func TestDeniedChangeOfTolerationsIsReportedOnThePod(t *testing.T) {
+	play(t, withFileUser(onlyDetach), func(w *world) {
+		w.do(func() { w.webhook = deniesAll("pods") })
+		w.each(stopKubelet, "n4")
+		w.run(90 * time.Second)
+		w.wantEvent(notesPod+" TolerationsNotChanged", "policy.example.com", "scale the workload to zero")
+
+		w.do(func() { w.webhook = nil })
+		w.await("the pod is kept", time.Minute, func() bool { return !w.hasDefaultTolerations(notesPod) })
+
+		w.do(func() { w.webhook = deniesAll("pods") })
+		w.each(w.unplug, "n4")
+		w.run(2 * time.Minute)
+		w.wantEvent(notesPod+" TolerationsNotChanged", "ha-sidecar cleanup")
+	})
+}
+
 func TestShortSilenceLetsNoPodGo(t *testing.T) {
 	play(t, withFileUser(onlyDetach), func(w *world) {
 		w.keepNotes()
