@@ -2,11 +2,11 @@ package failover
 
 import (
 	"fmt"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -29,18 +29,7 @@ func (n *nodePlan) findWritesAtRisk(c *clusterView) *v1.PersistentVolume {
 		return nil
 	}
 
-	for _, p := range n.pods {
-		if pv := c.reader().FindLocalWrites(p.pod); pv != nil {
-			return pv
-		}
-	}
-	return nil
-}
-
-// describeLoss says what a power-off may lose of such a volume.
-func describeLoss(pv *v1.PersistentVolume) string {
-	driver := catalog.DriverNamed(kube.CSISource(pv).Driver)
-	return fmt.Sprintf("it may only be cut off, and %s would then lose %s", driver.Title, driver.Loses)
+	return c.reader().FindLocalWrites(c.Pods[n.name], c.Attachments[n.name])
 }
 
 // checkLostWrites spares such a machine, whichever pod the move is for.
@@ -52,24 +41,23 @@ func checkLostWrites(_ situation, m *plannedMove) move.Findings {
 
 	return move.Findings{{
 		Reason: move.NoPowerFence,
-		Detail: "the machine of node " + m.node.name + " is not switched off while it is silent and has power, because " + describeLoss(pv),
+		Detail: "the machine of node " + m.node.name + " is not switched off while it is silent and does not read off, because " + move.DescribeLocalWrites(pv),
 		Remedy: move.NameClasses("repair the node's network; or, to accept that loss, annotate "+move.AnyClass+" "+volume.AnnotationAllowLostWrites+"=true", []*v1.PersistentVolume{pv}),
 	}}
 }
 
-// describeFalseSync says which writes a network fence of the node would lose, or returns "". Ceph blocks the node for all
-// its drivers, so this holds whichever pod the move is for.
+// describeFalseSync says which writes a network fence of the node would lose, or returns "". Ceph blocks an address for
+// all its clients, and volumes of one Ceph can have different clusterIDs. So this holds whichever volume the fence is for.
 func (n *nodePlan) describeFalseSync(c *clusterView) string {
-	if len(n.wideFences) == 0 {
+	isCeph := func(driver string) bool { return catalog.DriverNamed(driver).Fence == catalog.Network }
+	if !slices.ContainsFunc(n.wideFences.UnsortedList(), isCeph) {
 		return ""
 	}
 
-	const format = "the network fence of node %s would lose acknowledged writes on CephFS (StorageClass %q), " +
-		"because the kernel's client reports success for the first fsync that Ceph refuses"
-	for _, p := range n.pods {
-		if pv := c.reader().FindFalseSync(p.pod); pv != nil && n.anyFenceHits(p) {
-			return fmt.Sprintf(format, n.name, pv.Spec.StorageClassName)
-		}
+	pv := c.reader().FindFalseSync(c.Pods[n.name], c.Attachments[n.name])
+	if pv == nil {
+		return ""
 	}
-	return ""
+	return fmt.Sprintf("the network fence of node %s would lose acknowledged writes on CephFS (StorageClass %q), "+
+		"because the kernel's client reports success for the first fsync that Ceph refuses", n.name, pv.Spec.StorageClassName)
 }

@@ -93,9 +93,7 @@ func newNodePlan(c *clusterView, name string, state nodestate.State, fences []vo
 	}
 
 	n.writesAtRisk = n.findWritesAtRisk(c)
-	if n.writesAtRisk != nil {
-		n.subject.Spared = describeLoss(n.writesAtRisk)
-	}
+	n.subject.Spared = cmp.Or(move.DescribeLocalWrites(n.writesAtRisk), n.subject.Spared)
 	return n
 }
 

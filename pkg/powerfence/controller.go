@@ -53,6 +53,7 @@ type Controller struct {
 	nodes             corelisters.NodeLister
 	leases            nodestate.LeaseCache
 	volumes           corelisters.PersistentVolumeLister
+	pods              corelisters.PodLister
 	controlPlanePods  kube.Index[v1.Pod]
 	fencedNodes       kube.Index[v1.Node]
 	nodesByIdentifier kube.Index[v1.Node]
@@ -115,6 +116,7 @@ func New(cfg Config) (*Controller, error) {
 	}
 	volumes := cfg.Informers.Core().V1().PersistentVolumes()
 	c.volumes = volumes.Lister()
+	c.pods = cfg.Informers.Core().V1().Pods().Lister()
 	csiNodes := cfg.Informers.Storage().V1().CSINodes()
 	c.csiNodes = csiNodes.Lister()
 	c.synced = append(c.synced, volumes.Informer().HasSynced, csiNodes.Informer().HasSynced)

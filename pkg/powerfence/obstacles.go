@@ -79,15 +79,16 @@ func (c *Controller) findReadObstacle(node *v1.Node) string {
 // harmFinder returns a function that describes what else would be lost with a machine, or returns "".
 func (c *Controller) harmFinder(f *file, nodes []*v1.Node) func(*v1.Node) string {
 	plane := controlplane.Find(nodes, c.controlPlanePods(""), c.isUp)
-	pinned := sync.OnceValue(func() localdisks.Volumes {
+	data := sync.OnceValue(func() localdisks.Data {
 		volumes, _ := c.volumes.List(labels.Everything()) // listers do not fail
-		return localdisks.Index(volumes)
+		pods, _ := c.pods.List(labels.Everything())
+		return localdisks.Find(volumes, pods)
 	})
 	return func(node *v1.Node) string {
 		why := plane.WhyNeeded(node.Name)
 		if why == "" && f.erasesDisks(node) {
 			csiNode, _ := c.csiNodes.Get(node.Name) // nil if it is missing
-			return describeLoss(node, localdisks.Describe(node, csiNode, c.podsByNode(node.Name), pinned()))
+			return describeLoss(node, data().Describe(node, csiNode))
 		}
 		return why
 	}

@@ -120,7 +120,7 @@ func (p Proof) findHarm(ctx context.Context, f *file, node *v1.Node, nodes []*v1
 	if err != nil && !apierrors.IsNotFound(err) {
 		return "", fmt.Errorf("reading CSINode %s: %w", node.Name, err)
 	}
-	return describeLoss(node, localdisks.Describe(node, csiNode, ownPods, localdisks.Index(pointersTo(volumes.Items)))), nil
+	return describeLoss(node, localdisks.Find(pointersTo(volumes.Items), ownPods).Describe(node, csiNode)), nil
 }
 
 // hasFreshLease reports whether a node has renewed its Lease lately. One that has just failed stays Ready for most of a

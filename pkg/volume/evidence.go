@@ -36,7 +36,7 @@ type NodeEvidence struct {
 type Machine struct {
 	// Answers is true if its kernel accepts or refuses connections, whatever has become of the kubelet.
 	Answers bool
-	// WasSilent is true if it has been silent at any time since the Lease became late.
+	// WasSilent is true if it may have been silent at any time since the Lease became late.
 	WasSilent bool
 }
 

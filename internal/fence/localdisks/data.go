@@ -1,6 +1,7 @@
 package localdisks
 
 import (
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -8,6 +9,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
@@ -19,14 +23,40 @@ import (
 // maxNames bounds a list of names in a message, in bytes.
 const maxNames = 300
 
+// Data finds what is stored on the nodes' own disks.
+type Data struct {
+	volumes Volumes
+	// hostPathUsers has the pods that keep data in a hostPath, by their node. Those that have none yet are under "".
+	hostPathUsers map[string][]*v1.Pod
+}
+
+// Find looks through PersistentVolumes and pods. A pod that has finished counts too, since its files stay.
+func Find(volumes []*v1.PersistentVolume, pods []*v1.Pod) Data {
+	hostPathClaims := sets.New[types.NamespacedName]()
+	for _, pv := range volumes {
+		if ref := pv.Spec.ClaimRef; ref != nil && mayHoldData(pv.Spec.HostPath) {
+			hostPathClaims.Insert(types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name})
+		}
+	}
+
+	data := Data{volumes: Index(volumes), hostPathUsers: map[string][]*v1.Pod{}}
+	for _, pod := range pods {
+		if writesDataToHost(pod, hostPathClaims) {
+			data.hostPathUsers[pod.Spec.NodeName] = append(data.hostPathUsers[pod.Spec.NodeName], pod)
+		}
+	}
+	return data
+}
+
 // Describe names data that is on a node's own disks, or returns "". csiNode may be nil.
-func Describe(node *v1.Node, csiNode *storagev1.CSINode, pods []*v1.Pod, volumes Volumes) string {
-	if names := volumes.LocalTo(node); len(names) > 0 {
+func (d Data) Describe(node *v1.Node, csiNode *storagev1.CSINode) string {
+	if names := d.volumes.LocalTo(node); len(names) > 0 {
 		return "local PersistentVolumes (" + text.Truncate(strings.Join(names, ", "), maxNames) + ")"
 	}
 
 	// The text reaches the events of other namespaces, so it names neither the pod nor its path.
-	if slices.ContainsFunc(pods, writesDataToHost) {
+	isAwaited := slices.ContainsFunc(d.hostPathUsers[""], func(pod *v1.Pod) bool { return isPinnedTo(pod, node) })
+	if len(d.hostPathUsers[node.Name]) > 0 || isAwaited {
 		return "data that a pod writes to a hostPath"
 	}
 
@@ -36,6 +66,18 @@ func Describe(node *v1.Node, csiNode *storagev1.CSINode, pods []*v1.Pod, volumes
 		}
 	}
 	return ""
+}
+
+// isPinnedTo reports whether a pod can run on a node, and on no other that only has another name. It is then the
+// successor of a pod that has left its files there.
+func isPinnedTo(pod *v1.Pod, node *v1.Node) bool {
+	twin := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "another-" + node.Name, Labels: maps.Clone(node.Labels)}}
+	delete(twin.Labels, v1.LabelHostname)
+
+	required := nodeaffinity.GetRequiredNodeAffinity(pod)
+	fits, _ := required.Match(node) // an invalid affinity fits no node
+	fitsTwin, _ := required.Match(twin)
+	return fits && !fitsTwin
 }
 
 // driversOf lists a node's CSI drivers. A node plugin that restarts is missing from the CSINode, so its volumes count too.
@@ -55,18 +97,25 @@ func driversOf(node *v1.Node, csiNode *storagev1.CSINode) (drivers []string) {
 	return drivers
 }
 
-// writesDataToHost reports whether a pod keeps data in a hostPath.
-func writesDataToHost(pod *v1.Pod) bool {
+// writesDataToHost reports whether a pod keeps data in a hostPath, which may be that of a claim's PersistentVolume.
+func writesDataToHost(pod *v1.Pod, hostPathClaims sets.Set[types.NamespacedName]) bool {
 	// Each node has agents that write somewhere on it. The control plane has its own rule, by which etcd's data is
 	// also on a majority of other machines.
 	isControlPlane := kube.IsMirror(pod) && pod.Namespace == metav1.NamespaceSystem
-	if kube.Finished(pod) || move.IsOwnedBy(pod, "DaemonSet") || isControlPlane {
+	if move.IsOwnedBy(pod, "DaemonSet") || isControlPlane {
 		return false
 	}
 
-	return slices.ContainsFunc(pod.Spec.Volumes, func(vol v1.Volume) bool {
-		return vol.HostPath != nil && mayHoldData(vol.HostPath) && move.CanWrite(pod, vol.Name)
-	})
+	for i := range pod.Spec.Volumes {
+		vol := &pod.Spec.Volumes[i]
+		claim := vol.PersistentVolumeClaim
+		isClaimed := claim != nil && hostPathClaims.Has(types.NamespacedName{Namespace: pod.Namespace, Name: claim.ClaimName})
+		isOnHost := isClaimed || mayHoldData(vol.HostPath)
+		if isOnHost && move.CanWrite(pod, vol.Name) {
+			return true
+		}
+	}
+	return false
 }
 
 // systemFolders hold what a new machine has too, or what no reboot keeps.
@@ -75,13 +124,21 @@ var systemFolders = []string{
 	"/var/lib/kubelet", "/var/lib/containerd", "/var/lib/docker", "/dev/shm", "/dev/dri", "/dev/net", "/dev/bus", "/dev/fuse", "/dev/kvm",
 }
 
+// dataFolders are the places below those where users do keep databases.
+var dataFolders = []string{"/usr/local", "/var/lib/docker/volumes"}
+
+// mayHoldData reports whether a hostPath, which may be nil, is likely to have files that only this machine has.
 func mayHoldData(source *v1.HostPathVolumeSource) bool {
+	if source == nil {
+		return false
+	}
 	if kind := ptr.Deref(source.Type, v1.HostPathUnset); kind == v1.HostPathSocket || kind == v1.HostPathCharDev {
 		return false
 	}
 
-	// Users do keep databases below /usr/local.
-	folder := path.Clean(source.Path) + "/"
-	isSystem := slices.ContainsFunc(systemFolders, func(system string) bool { return strings.HasPrefix(folder, system+"/") })
-	return !isSystem || strings.HasPrefix(folder, "/usr/local/")
+	// Only tools mount the whole machine, as kubectl debug does.
+	folder := path.Clean(source.Path)
+	isWithin := func(parent string) bool { return strings.HasPrefix(folder+"/", parent+"/") }
+	isSystem := folder == "/" || slices.ContainsFunc(systemFolders, isWithin)
+	return !isSystem || slices.ContainsFunc(dataFolders, isWithin)
 }

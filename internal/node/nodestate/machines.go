@@ -26,7 +26,9 @@ func (l *Leases) findMachines(now time.Time) (machines map[string]volume.Machine
 		if machines == nil {
 			machines = map[string]volume.Machine{}
 		}
-		machines[name] = volume.Machine{Answers: answers, WasSilent: seen.wasSilent}
+
+		// A process that has not seen the last renewal does not know what came after it.
+		machines[name] = volume.Machine{Answers: answers, WasSilent: seen.wasSilent || !seen.renewed}
 	}
 	return machines
 }

@@ -22,11 +22,11 @@ func (t *Tracker) Subjects() func(node string) move.Subject {
 	subjects := map[string]move.Subject{}
 	troubles := t.cfg.Failover.Troubles()
 	plane := sync.OnceValue(t.findControlPlane)
-	volumes := sync.OnceValue(t.indexLocalVolumes)
+	local := sync.OnceValue(t.findLocalData)
 
 	return func(node string) move.Subject {
 		if _, known := subjects[node]; !known {
-			subjects[node] = t.subjectOf(node, troubles.ByNode[node], plane(), volumes)
+			subjects[node] = t.subjectOf(node, troubles.ByNode[node], plane(), local)
 		}
 		return subjects[node]
 	}
@@ -34,7 +34,7 @@ func (t *Tracker) Subjects() func(node string) move.Subject {
 
 // subjectOf returns the facts about a node that choose the wording of a remedy. record is zero if failover has no plan
 // for the node yet. Only that record has what the node has reported of its mounts.
-func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane.Roles, volumes func() localdisks.Volumes) move.Subject {
+func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane.Roles, local func() localdisks.Data) move.Subject {
 	s := move.Subject{Node: name, Sidecar: !t.cfg.Drivers.IsCluster(), SharedDisk: record.Subject.SharedDisk || t.sharedDiskOn(name)}
 	node, err := t.nodes.Get(name)
 	if err != nil {
@@ -59,9 +59,14 @@ func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane
 	s.Spared = cmp.Or(plane.WhyNeeded(name), record.Subject.Spared)
 	s.FailedPeer = plane.FailedPeer(name)
 
+	// Only a plan knows whether the machine has answered all along, and so has no writes of its own.
+	if silent && record.Subject.Node == "" {
+		s.Spared = cmp.Or(s.Spared, move.DescribeLocalWrites(t.reader.FindLocalWrites(t.podsOn(name), t.attachmentsOn(name))))
+	}
+
 	// On some platforms, a stop erases the machine's own disks, and the local PersistentVolumes with them.
 	if silent && s.Spared == "" {
-		s.Spared = t.findDataAtRisk(node, volumes)
+		s.Spared = t.findDataAtRisk(node, local)
 	}
 
 	// The taint out-of-service would make Kubernetes delete the pods that have opted out of failover too.
@@ -72,21 +77,22 @@ func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane
 }
 
 // findDataAtRisk describes the data that a stop of the node's machine would erase, or returns "".
-func (t *Tracker) findDataAtRisk(node *v1.Node, volumes func() localdisks.Volumes) string {
+func (t *Tracker) findDataAtRisk(node *v1.Node, local func() localdisks.Data) string {
 	if !t.cfg.StopErasesDisks(node) {
 		return ""
 	}
 
-	data := localdisks.Describe(node, t.reader.CSINode(node.Name), t.allPodsOn(node.Name), volumes())
+	data := local().Describe(node, t.reader.CSINode(node.Name))
 	if data == "" {
 		return ""
 	}
 	return "that erases " + data
 }
 
-func (t *Tracker) indexLocalVolumes() localdisks.Volumes {
+func (t *Tracker) findLocalData() localdisks.Data {
 	volumes, _ := t.volumes.List(labels.Everything()) // listers do not fail
-	return localdisks.Index(volumes)
+	pods, _ := t.pods.List(labels.Everything())
+	return localdisks.Find(volumes, pods)
 }
 
 func (t *Tracker) findControlPlane() controlplane.Roles {

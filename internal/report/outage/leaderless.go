@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -39,15 +40,16 @@ func Read(ctx context.Context, client kubernetes.Interface, namespace string, cl
 		return nil, err
 	}
 
+	// The pods of all namespaces decide whether it is safe to switch a machine off.
 	core := caches.Core().V1()
 	storage := caches.Storage().V1()
 	if err := errors.Join(
 		fill(ctx, "Nodes", core.Nodes().Informer(), client.CoreV1().Nodes().List),
 		fill(ctx, "the Leases of the nodes", leases, client.CoordinationV1().Leases(v1.NamespaceNodeLease).List),
 		fill(ctx, "namespaces", core.Namespaces().Informer(), client.CoreV1().Namespaces().List),
-		fill(ctx, "pods", core.Pods().Informer(), client.CoreV1().Pods(namespace).List),
-		fill(ctx, "StatefulSets", statefulSets, client.AppsV1().StatefulSets(namespace).List),
-		fill(ctx, "claims", core.PersistentVolumeClaims().Informer(), client.CoreV1().PersistentVolumeClaims(namespace).List),
+		fill(ctx, "pods", core.Pods().Informer(), client.CoreV1().Pods(metav1.NamespaceAll).List),
+		fill(ctx, "StatefulSets", statefulSets, client.AppsV1().StatefulSets(metav1.NamespaceAll).List),
+		fill(ctx, "claims", core.PersistentVolumeClaims().Informer(), client.CoreV1().PersistentVolumeClaims(metav1.NamespaceAll).List),
 		fill(ctx, "PersistentVolumes", core.PersistentVolumes().Informer(), client.CoreV1().PersistentVolumes().List),
 		fill(ctx, "CSIDrivers", storage.CSIDrivers().Informer(), client.StorageV1().CSIDrivers().List),
 		fill(ctx, "CSINodes", storage.CSINodes().Informer(), client.StorageV1().CSINodes().List),
@@ -62,6 +64,9 @@ func Read(ctx context.Context, client kubernetes.Interface, namespace string, cl
 
 	t.undetected = move.NoAnswer
 	outages, _ := t.Now()
+	if namespace != metav1.NamespaceAll {
+		outages = slices.DeleteFunc(outages, func(o status.Outage) bool { return o.Namespace != namespace })
+	}
 
 	// Without a leader, nothing is known to move a pod, so no next step is promised.
 	for i := range outages {

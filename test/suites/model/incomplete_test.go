@@ -139,12 +139,13 @@ func TestNetworkFenceLosesNoWriteOfTheKernelsCephFS(t *testing.T) {
 		power   bool
 		stays   bool
 	}{
-		"the pod's own volume":   {driver: cephFS, stays: true},
-		"a neighbour's volume":   {driver: rbd, prepare: neighbour(asIs), stays: true},
-		"only RBD":               {driver: rbd},
-		"ceph-fuse":              {driver: rbd, prepare: neighbour(func(s *v1.CSIPersistentVolumeSource) { s.VolumeAttributes["mounter"] = "fuse" })},
-		"another Ceph cluster":   {driver: rbd, prepare: neighbour(func(s *v1.CSIPersistentVolumeSource) { s.VolumeAttributes["clusterID"] = "two" })},
-		"with a power fence too": {driver: cephFS, power: true},
+		"the pod's own volume":       {driver: cephFS, stays: true},
+		"a neighbour's volume":       {driver: rbd, prepare: neighbour(asIs), stays: true},
+		"only RBD":                   {driver: rbd},
+		"ceph-fuse":                  {driver: rbd, prepare: neighbour(func(s *v1.CSIPersistentVolumeSource) { s.VolumeAttributes["mounter"] = "fuse" })},
+		"another clusterID":          {driver: rbd, prepare: neighbour(func(s *v1.CSIPersistentVolumeSource) { s.VolumeAttributes["clusterID"] = "two" }), stays: true},
+		"the fence of other storage": {prepare: neighbour(asIs)},
+		"with a power fence too":     {driver: cephFS, power: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := withNetwork

@@ -38,6 +38,28 @@ func TestStopThatErasesDisksSparesAMachineWithData(t *testing.T) {
 		}
 	}
 	readOnly := func(pod *v1.Pod) { pod.Spec.Containers[0].VolumeMounts[0].ReadOnly = true }
+	hasFailed := func(pod *v1.Pod) { pod.Status.Phase = v1.PodFailed }
+	waitsFor := func(labels map[string]string) func(*v1.Pod) {
+		return func(pod *v1.Pod) {
+			pod.Spec.NodeName = ""
+			pod.Spec.NodeSelector = labels
+			pod.Spec.SchedulingGates = []v1.PodSchedulingGate{{Name: "example.com/wait"}}
+		}
+	}
+	waitsForN1 := func(w *world) {
+		hostname := map[string]string{v1.LabelHostname: "n1"}
+		w.editNode("n1", func(node *v1.Node) { node.Labels = hostname })
+		neighbour("ReplicaSet", "/mnt/db", v1.HostPathUnset, waitsFor(hostname))(w)
+	}
+	claimsHostPath := func(w *world) {
+		w.addClaim("pg", "manual", v1.ReadWriteOnce)
+		fakeapi.Edit(w.api, "", "pg", func(pv *v1.PersistentVolume) {
+			pv.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/mnt/data"}}
+		})
+		pod := newPodWithClaim("pg", "n1", "StatefulSet", "pg")
+		setRunning(pod, true)
+		w.api.Add(pod)
+	}
 	runs := func(driver string) func(*world) {
 		return func(w *world) {
 			fakeapi.Edit(w.api, "", "n1", func(node *storagev1.CSINode) {
@@ -55,6 +77,12 @@ func TestStopThatErasesDisksSparesAMachineWithData(t *testing.T) {
 		"an OSD":                   {neighbour("ReplicaSet", "/var/lib/rook/osd0", v1.HostPathUnset), "", true},
 		"a raw device":             {neighbour("StatefulSet", "/dev/nvme1n1", v1.HostPathBlockDev), "", true},
 		"a name like /var/run":     {neighbour("StatefulSet", "/var/runner", v1.HostPathUnset), "", true},
+		"a Docker volume":          {neighbour("StatefulSet", "/var/lib/docker/volumes/pg", v1.HostPathUnset), "", true},
+		"a claim on a hostPath":    {claimsHostPath, "", true},
+		"a pod that has failed":    {neighbour("Job", "/mnt/backups", v1.HostPathUnset, hasFailed), "", true},
+		"a pod that waits for it":  {waitsForN1, "", true},
+		"a pod that waits for any": {neighbour("ReplicaSet", "/mnt/db", v1.HostPathUnset, waitsFor(nil)), "", false},
+		"a debugger":               {neighbour("Job", "/", v1.HostPathUnset, hasFailed), "", false},
 		"Longhorn":                 {runs(longhorn), "", true},
 		"Ceph":                     {runs("rook-ceph.rbd.csi.ceph.com"), "", true},
 		"EBS":                      {runs(ebs), "", false},
@@ -98,6 +126,12 @@ func TestSilentMachineIsNotSwitchedOffUnderWritesThatOnlyItHas(t *testing.T) {
 			w.run(2 * time.Minute)
 			w.each(func(m *machine) { m.isolated = false }, "n1")
 		}},
+		"a new leader finds it answering": {setup{}, func(w *world) {
+			w.each(isolate, "n1")
+			w.run(2 * time.Minute)
+			w.each(func(m *machine) { m.isolated = false }, "n1")
+			w.do(func() { w.kill(20 * time.Second) })
+		}},
 		"the move is for a neighbour": {setup{}, func(w *world) {
 			w.do(func() { w.addWorkload("files-1", "n1", filesDriver) })
 			w.await("all pods run", time.Minute, w.allRun)
@@ -122,6 +156,50 @@ func TestSilentMachineIsNotSwitchedOffUnderWritesThatOnlyItHas(t *testing.T) {
 
 				w.do(func() { w.annotateClasses(allowLostWrites, "true") })
 				w.await("the pods run elsewhere", time.Minute, w.allRun)
+			})
+		})
+	}
+}
+
+func TestForcedDeletionSwitchesNoLocalReplicaOff(t *testing.T) {
+	play(t, setup{driver: longhorn}, func(w *world) {
+		w.run(time.Minute)
+		w.each(isolate, "n1")
+		w.run(2 * time.Minute)
+
+		w.do(func() { w.forceDelete("db-1") })
+		w.run(3 * time.Minute)
+		w.wantSwitched()
+	})
+}
+
+func TestStatusWithoutALeaderAdvisesNoLoss(t *testing.T) {
+	hostPathOfAnotherTenant := func(w *world) {
+		pod := newPod("osd", "n1", "StatefulSet")
+		pod.Namespace = "other"
+		mountHostPath("/mnt/db", v1.HostPathDirectory)(pod)
+		w.api.Add(pod)
+	}
+
+	for name, s := range map[string]setup{
+		"Longhorn":   {driver: longhorn},
+		"a hostPath": {platform: "aws", noPower: true, prepare: hostPathOfAnotherTenant},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, s, func(w *world) {
+				w.run(time.Minute)
+				w.each(isolate, "n1")
+				w.do(func() { w.kill(time.Hour) })
+				w.run(3 * time.Minute)
+
+				outages := w.readNamespaceWithoutLeader(namespace)
+				if len(outages) != 1 || outages[0].Command != "" {
+					t.Errorf("the outages are %+v, want one without a command", outages)
+				}
+				w.wantMention(outages, "do not switch off")
+				if others := w.readNamespaceWithoutLeader("other"); len(others) > 0 {
+					t.Errorf("another namespace has the outages %+v", others)
+				}
 			})
 		})
 	}
@@ -176,4 +254,16 @@ func TestDiskWithoutAnFSTypeIsKnownByItsMonitor(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDiskIsStillKnownRightAfterAReboot(t *testing.T) {
+	play(t, setup{nodeMonitor: true, prepare: func(w *world) { w.addSharedDisk("n1") }}, func(w *world) {
+		w.run(time.Minute)
+		w.each(w.reboot, "n1")
+		w.run(18 * time.Second)
+
+		w.each(isolate, "n1")
+		w.run(3 * time.Minute)
+		w.wantSwitched()
+	})
 }

@@ -16,10 +16,12 @@ import (
 )
 
 // readWithoutLeader is what the command status finds by itself.
-func (w *world) readWithoutLeader() []status.Outage {
+func (w *world) readWithoutLeader() []status.Outage { return w.readNamespaceWithoutLeader("") }
+
+func (w *world) readNamespaceWithoutLeader(name string) []status.Outage {
 	var r *replica
 	w.do(func() { r, _ = w.newReplica() })
-	return must(outage.Read(context.Background(), kubernetes.NewForConfigOrDie(r.connect()), "", clock.RealClock{}))
+	return must(outage.Read(context.Background(), kubernetes.NewForConfigOrDie(r.connect()), name, clock.RealClock{}))
 }
 
 func TestPodIsDownWithoutAKnownFailure(t *testing.T) {
