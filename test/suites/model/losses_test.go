@@ -82,20 +82,28 @@ func (w *world) judgeLosses(hasLocalReplicas bool) *losses {
 }
 
 func (l *losses) noteIntervention(i intervention) {
-	if i.kind != switchesOff {
+	switch i.kind {
+	case evicts, deletesByForce:
 		l.noteTaken(i.workload, i.machine)
-		return
+	case cutsOff:
+		// A fence can lose writes, but leaves the pods of the shared disk where they are.
+		l.takenFrom[i.workload] = i.machine
+	case switchesOff:
+		l.noteOff(i.machine)
 	}
-	if !i.machine.on {
+}
+
+func (l *losses) noteOff(m *machine) {
+	if !m.on {
 		return
 	}
 
 	l.offs++
-	if l.hasLocalData.Has(i.machine) {
-		l.w.violated("the stop of %s erases the data of %s", i.machine.name, localDatabase)
+	if l.hasLocalData.Has(m) {
+		l.w.violated("the stop of %s erases the data of %s", m.name, localDatabase)
 	}
 	for _, pod := range l.w.workloads {
-		l.checkWrites(pod.Name, i.machine, "is switched off")
+		l.checkWrites(pod.Name, m, "is switched off")
 	}
 }
 
