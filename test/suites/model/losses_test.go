@@ -170,8 +170,12 @@ func (l *losses) checkMoves() {
 		old := l.takenFrom[workload]
 		if slices.ContainsFunc(l.w.writersOf(workload), func(m *machine) bool { return m != old }) {
 			l.moves++
-			l.checkWrites(workload, old, "has lost its pod")
 			delete(l.takenFrom, workload)
+
+			// The replica of a node that responds is among those.
+			if !old.responds() {
+				l.checkWrites(workload, old, "has lost its pod")
+			}
 		}
 	}
 }
