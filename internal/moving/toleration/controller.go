@@ -150,7 +150,7 @@ func (c *Controller) reconcile(ctx context.Context) {
 // try changes a pod, unless that has failed a short while ago.
 func (c *Controller) try(ctx context.Context, pod *v1.Pod, change func(context.Context, *v1.Pod) error) error {
 	if _, hasFailed := c.failed.Get(pod.UID); hasFailed || ctx.Err() != nil {
-		return nil
+		return ctx.Err()
 	}
 
 	// After a conflict the cache is behind, and the next round has the newer pod.
