@@ -205,6 +205,7 @@ func TestLibraryWithAFencerLeavesAPodThatWritesBeyondTheFence(t *testing.T) {
 			s.client.Add(aVolume("b")...)
 			fakeapi.Edit(s.client, "", "b", func(pv *v1.PersistentVolume) { pv.Spec.CSI.Driver = "nfs.csi.k8s.io" })
 
+			s.opts = nil // they include WithStrictScope
 			s.start(WithAttacherName(driver), WithTargets(s.targets), WithFencer(s.fencer))
 			s.signal("a")
 			advance(10 * time.Minute)
