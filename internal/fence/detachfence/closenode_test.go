@@ -2,6 +2,7 @@ package detachfence
 
 import (
 	"errors"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -70,6 +71,10 @@ func TestFailedAttachIsWithdrawnBeforeTheDetach(t *testing.T) {
 func TestEntryOfADeletedNodeOutlastsAColdCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stored := map[string]string{"va": entry{PV: "pv", Node: "n1", Driver: "d.example.com"}.encode()}
+		for i := range manyEntries { // only then does a missing volume end an entry
+			stored[strconv.Itoa(i)] = entry{PV: "gone", Node: "gone"}.encode()
+		}
+
 		api := fakeapi.New(
 			&v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv"}},
 			&v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: ConfigMap}, Data: stored},
