@@ -21,6 +21,8 @@ type fragileWorkloads struct {
 	peerSets [][]string
 	// hadQuorumAt has when each of those pods last saw a quorum.
 	hadQuorumAt map[string]time.Time
+	// probeFailsAfter is how long those pods stay Ready after the loss of their quorum.
+	probeFailsAfter time.Duration
 
 	// failedJobs has the Jobs that have lost their pod.
 	failedJobs []string
@@ -173,8 +175,8 @@ func (w *world) findNodeWithoutPeer(template *v1.Pod) string {
 	return ""
 }
 
-// probeFailsAfter is the time of three failed probes, at the shortest period that Kubernetes allows.
-const probeFailsAfter = 3 * time.Second
+// defaultProbeFailsAfter is the time of three failed probes, 10 s apart. Both numbers are the defaults of Kubernetes.
+const defaultProbeFailsAfter = 30 * time.Second
 
 // probePeers is the readiness probe of a running pod that needs its peers.
 func (w *world) probePeers(name string) {
@@ -195,7 +197,7 @@ func (w *world) probePeers(name string) {
 		w.hadQuorumAt[name] = time.Now()
 	}
 
-	isUnnoticed := !hasQuorum && time.Since(w.hadQuorumAt[name]) < probeFailsAfter
+	isUnnoticed := !hasQuorum && time.Since(w.hadQuorumAt[name]) < w.probeFailsAfter
 	if isUnnoticed || saysReady(w.pods[name]) == hasQuorum {
 		return
 	}
