@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -384,7 +385,9 @@ func TestVolumesOfAClosureEndTheWaitForMaintenanceTogether(t *testing.T) {
 func TestEphemeralVolumeMovesWithItsPodAndIsNotRefusedAfterwards(t *testing.T) {
 	const scratch = "db-0-vol-0"
 	w := newWorld("node n1", "node n2", "volume "+scratch, "attached "+scratch+" n1", "pod db-0 on=n1 has=ephemeral", "verdict "+scratch+" n1")
-	w.add("volume works", "attached works n2", "pod other-0 on=n2 uses=works")
+	wantAnswer(t, w.decide(), scratch, ActionRefuse, Code(move.LeftToKubernetes))
+
+	w.add("pod db-0 on=n1 has=ephemeral annotation=" + volume.ScopeKey + "=enabled")
 	wantAnswer(t, w.decide(), scratch, ActionMove)
 	for _, line := range []string{"remove claim " + scratch, "volume next", "claim " + scratch + " names=next"} {
 		if a, _ := answerTo(w.add("remove pod db-0", line).decide(), scratch, "n1"); len(a.Against()) != 1 || a.Primary().Code != CodeDetaching {

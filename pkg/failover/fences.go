@@ -31,6 +31,9 @@ func maySwitchOff(state nodestate.State) bool {
 // needsMachineOff reports whether the node's pods can leave only once its machine has been switched off.
 func (n *nodePlan) needsMachineOff() bool { return slices.ContainsFunc(n.fences, isMachineFence) }
 
+// isFoundOff reports whether the machine fence has only to verify that the machine is off.
+func (n *nodePlan) isFoundOff() bool { return n.needsMachineOff() && n.state.ReadsOff }
+
 // anyFenceHits reports whether a pod loses a volume to the node's fence, whichever volume it is set for.
 func (n *nodePlan) anyFenceHits(p *podView) bool {
 	if n.needsMachineOff() {

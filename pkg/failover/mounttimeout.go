@@ -30,7 +30,7 @@ func checkMountEvictionIsHarmless(s situation, m *plannedMove) move.Findings {
 
 	const repair = "read the pod's FailedMount events, and repair the storage or the node's path to it"
 	for _, p := range m.pods {
-		if loss := move.LossByEviction(p.pod); loss != "" {
+		if loss := move.LossByDeletion(p.pod); loss != "" {
 			return keepWaitingPod(s, m, loss, repair)
 		}
 

@@ -39,7 +39,6 @@ var safetySteps = []step{
 // harmSteps ask whether the pods would lose more by the move than by waiting, judged by the pods on other nodes.
 var harmSteps = []step{
 	checkLowerOrdinals,
-	checkEvictionIsWorthItsLoss,
 }
 
 // limitSteps ask whether the move may begin now.

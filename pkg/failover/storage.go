@@ -1,7 +1,6 @@
 package failover
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -178,17 +177,13 @@ func checkTrialIsHarmless(s situation, m *plannedMove) move.Findings {
 	keep := func(why string) move.Findings {
 		return move.Findings{{Reason: move.BreakerHalfOpen, Detail: "volumes fail on several nodes, and this move is not tried, because " + why, Remedy: "check the storage system"}}
 	}
-	worksElsewhere := slices.ContainsFunc(m.volumes, func(vol *member) bool {
-		return vol.key == m.cause.key && s.isKnownToWorkOutside(storageKindOf(vol.pv), sets.New(m.node.name))
-	})
-	mayNotHelp := s.limiter.AwaitsFirstSuccess(m.request) && !worksElsewhere
 	hasWaited := s.now.Sub(m.cause.since) >= s.Policy.StormCooldown
 
 	for _, p := range m.pods {
 		if p.pod.DeletionTimestamp != nil {
 			continue
 		}
-		if loss := move.LossByEviction(p.pod); loss != "" && mayNotHelp {
+		if loss := move.LossByTrial(p.pod); loss != "" && s.limiter.AwaitsFirstSuccess(m.request) {
 			return keep(loss)
 		}
 
@@ -199,39 +194,6 @@ func checkTrialIsHarmless(s situation, m *plannedMove) move.Findings {
 		if lower != "" && !movesAlong {
 			return keep("the StatefulSet would create no successor until pod " + lower + " is Ready")
 		}
-	}
-	return nil
-}
-
-// checkEvictionIsWorthItsLoss keeps a Job's pod, or one with an ephemeral volume, while no pod on another node runs with
-// its storage. The circuit breaker does not cover that, because it needs two nodes with a mounted volume.
-func checkEvictionIsWorthItsLoss(s situation, m *plannedMove) move.Findings {
-	var loss string
-	for _, p := range m.pods {
-		if p.pod.DeletionTimestamp == nil && !kube.Finished(p.pod) {
-			loss = cmp.Or(loss, move.LossByEviction(p.pod))
-		}
-	}
-
-	failing := slices.IndexFunc(m.volumes, func(vol *member) bool { return vol.key == m.cause.key })
-	if loss == "" || failing < 0 || !m.node.state.Responds() || s.limiter.IsDisabled() {
-		return nil
-	}
-
-	elsewhere, used := s.useElsewhere(m.volumes[failing])
-	if elsewhere.runs {
-		return nil
-	}
-
-	wait := move.Finding{Reason: move.StormSuspected, Detail: "no pod on another node runs with this storage, and " + loss, Remedy: "check the storage system"}
-	if used {
-		return move.Findings{wait}
-	}
-
-	// Nothing will ever show whether the node or the storage is at fault, so the storage gets the cooldown to return.
-	wait.Until = m.cause.since.Add(s.Policy.StormCooldown)
-	if s.now.Before(wait.Until) {
-		return move.Findings{wait}
 	}
 	return nil
 }

@@ -31,6 +31,9 @@ func (n *nodePlan) chooseWays(c *clusterView) {
 	for _, p := range n.pods {
 		scope := checkScope(c, p)
 		p.collectFacts(c, scope)
+		if !n.isFoundOff() {
+			p.facts.Loss = move.LossByDeletion(p.pod)
+		}
 		if kube.Finished(p.pod) {
 			continue
 		}
@@ -132,7 +135,10 @@ func (n *nodePlan) keepSharers() {
 		n.users[pv] = slices.DeleteFunc(users, func(p *podView) bool { return p.stays() && kube.Finished(p.pod) })
 	}
 
-	staying := slices.DeleteFunc(slices.Clone(n.pods), func(p *podView) bool { return p.leaves() || kube.Finished(p.pod) })
+	staying := slices.DeleteFunc(slices.Clone(n.pods), func(p *podView) bool {
+		goesWithMachine := n.needsMachineOff() && p.objection.Reason == move.LeftToKubernetes
+		return p.leaves() || kube.Finished(p.pod) || goesWithMachine
+	})
 	for ; len(staying) > 0; staying = staying[1:] {
 		p := staying[0]
 		for _, u := range p.ownUses() {

@@ -139,10 +139,13 @@ func isEmpty(s status.Status) bool {
 	return len(s.Pods)+len(s.Down) == 0 && allSurveyed(s) && !slices.ContainsFunc(s.Instances, func(in status.Instance) bool { return len(in.Moves)+len(in.PastMoves) > 0 })
 }
 
-// isLeftOut reports whether a pod stays because its owner wants that. Both outcomes must show it, since they can
-// come from installations with different scopes.
+// isLeftOut reports whether a pod stays because that is best for it, or its owner wants it. Both outcomes must show
+// that, since they can come from installations with different scopes.
 func isLeftOut(pod status.Pod) bool {
-	return move.IsChosen(move.Reason(pod.LostPath.Reason)) && move.IsChosen(move.Reason(pod.DeadNode.Reason))
+	isIntended := func(o status.Outcome) bool {
+		return move.IsChosen(move.Reason(o.Reason)) || move.Reason(o.Reason) == move.LeftToKubernetes
+	}
+	return isIntended(pod.LostPath) && isIntended(pod.DeadNode)
 }
 
 func isAtRisk(pod status.Pod) bool {

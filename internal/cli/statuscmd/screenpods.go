@@ -75,7 +75,7 @@ func (sc screen) showCoverage(forecast int, c status.Coverage, pods, leftOut int
 		color = severity(forecast)
 	}
 	if leftOut > 0 {
-		notes += fmt.Sprintf("; %d opted out or not opted in", leftOut)
+		notes += fmt.Sprintf("; %d left out on purpose", leftOut)
 	}
 	sc.field(coverageColumn, forecasts[forecast].label, "%s%s", sc.paint(color, fmt.Sprintf("%d of %d would move", c.Protected, pods)), notes)
 }

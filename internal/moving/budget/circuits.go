@@ -281,6 +281,3 @@ func (b *Budget) Deadline() (at time.Time) {
 	}
 	return at
 }
-
-// IsDisabled reports whether the user has switched the circuit breakers off.
-func (b *Budget) IsDisabled() bool { return b.limit == NoLimit }

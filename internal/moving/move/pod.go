@@ -69,20 +69,6 @@ func ParseMountTimeout(value string) (timeout time.Duration, valid bool) {
 	return timeout, true
 }
 
-// LossByEviction describes what a pod's successor would not get back, or returns "".
-func LossByEviction(pod *v1.Pod) string {
-	if policy := pod.Spec.RestartPolicy; policy == v1.RestartPolicyNever || policy == v1.RestartPolicyOnFailure {
-		return "pod " + PodName(pod) + " runs to completion, and its deletion would count as a failure"
-	}
-
-	for i := range pod.Spec.Volumes {
-		if vol := &pod.Spec.Volumes[i]; vol.Ephemeral != nil {
-			return "the ephemeral volume " + vol.Name + " would be deleted with pod " + PodName(pod)
-		}
-	}
-	return ""
-}
-
 // Unfenced describes what a pod can write beyond the volumes that move with it, or returns "". The old and the
 // new pod could both write there.
 func Unfenced(pod *v1.Pod, claims []Claim) string {

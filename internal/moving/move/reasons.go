@@ -20,6 +20,7 @@ const (
 	NoFence           Reason = "NoFence"
 	UnsafeVolume      Reason = "UnsafeVolume"
 	FenceLosesWrites  Reason = "FenceLosesWrites"
+	LeftToKubernetes  Reason = "LeftToKubernetes"
 )
 
 // The waits of pkg/health for a volume to leave its node.

@@ -103,6 +103,12 @@ var rows = slices.Concat(waits, []Row{
 	{Reason: Mirror, Effect: Refuses, Meaning: "the pod is static, so only its node can stop it", Remedy: "repair its node"},
 	{Reason: Ownerless, Effect: Refuses, Meaning: "no controller would recreate the pod", Remedy: "annotate it ha-sidecar.io/allow-ownerless=true to have it deleted anyway"},
 	{Reason: "OwnerlessAllowed", Effect: Permits, Meaning: "the pod has no controller, and is annotated to allow its permanent deletion"},
+	{
+		Reason: LeftToKubernetes, Effect: Refuses, EndsIfOff: true,
+		Meaning:    "deleting the pod would fail its Job or delete its ephemeral volume, so it is moved only once Kubernetes or a user has deleted it",
+		Remedy:     "repair the pod's node, or that node's path to the storage; or, to accept that loss, delete the pod",
+		Prevention: "to accept that loss and move the pod at once, label its template ha-sidecar.io/failover=enabled",
+	},
 	{Reason: SharedVolume, Effect: Refuses, EndsIfOff: true, Meaning: "the pod shares a volume that only one node may write with a pod that stays", Remedy: "see the events of that pod"},
 	{Reason: "NowhereToGo", Effect: Refuses, Action: AddNode, Meaning: "no other node can run the pod", Remedy: "add, uncordon or repair a node that fits the pod and reaches its volumes"},
 	{Reason: StaysPending, Effect: Refuses, Meaning: "the pod would be deleted, but no node can run it beside the other pods of its failed node", Remedy: "add capacity for the pods of one node"},

@@ -68,6 +68,8 @@ func (n Node) CanFence() bool {
 type Pod struct {
 	// Objection holds against every way: the pod has opted out, or no controller recreates it elsewhere.
 	Objection Objection
+	// Loss describes what the pod's deletion would destroy, although it works again if the failure ends.
+	Loss string
 	// Stuck is true if the pod was asked to stop, and has not.
 	Stuck bool
 	// Unordered names a volume without a VolumeAttachment. Kubernetes would not make the successor wait for its unmount.
@@ -106,6 +108,8 @@ func Choose(node Node, pod Pod) (Way, Objection) {
 
 	case node.Off:
 		return MachineOff, Objection{}
+	case pod.Loss != "":
+		return Stay, Objection{LeftToKubernetes, pod.Loss}
 
 	case asked && pod.Unordered != "":
 		// In this case and the next, nothing would make the successor wait until the old node has unmounted the volume.

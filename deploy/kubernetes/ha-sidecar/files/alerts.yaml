@@ -132,7 +132,7 @@ groups:
   - name: ha-sidecar.protection
     rules:
       - alert: HASidecarPodsUnprotected
-        expr: max by (failure, reason) (max_over_time(ha_sidecar_unprotected_pods{job="$job", reason!~"OptedOut|NotOptedIn|DaemonSetPod|MirrorPod|NoFence|AttachNotRequired|NotMonitored"}[5m])) > 0
+        expr: max by (failure, reason) (max_over_time(ha_sidecar_unprotected_pods{job="$job", reason!~"OptedOut|NotOptedIn|LeftToKubernetes|DaemonSetPod|MirrorPod|NoFence|AttachNotRequired|NotMonitored"}[5m])) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
