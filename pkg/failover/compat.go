@@ -67,10 +67,10 @@ func reasonOf(f move.Finding, subject move.Subject) Reason {
 // render returns the closure as plain names.
 func (cl *closure) render(c *clusterView) Closure {
 	n := cl.node
-	names := Closure{Node: n.name, NodeFailed: !n.state.Responds(), LostStorage: n.lostStorage, NoFence: n.cutsOffFor(n.scopeOf(cl.pvs()))}
+	names := Closure{Node: n.name, NodeFailed: !n.state.Responds(), LostStorage: n.lostStorage, NoFence: n.cutsOffFor(n.scopeOf(cl.pvs())).Detail}
 	for _, p := range cl.pods {
 		names.Pods = append(names.Pods, p.ref())
-		names.NoFence = cmp.Or(names.NoFence, p.facts.Unfenced, p.facts.CutsOff)
+		names.NoFence = cmp.Or(names.NoFence, p.facts.Unfenced, p.facts.CutsOff.Detail)
 	}
 
 	for _, vol := range cl.volumes {

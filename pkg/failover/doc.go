@@ -22,6 +22,7 @@
 //	escalation.go   escalates from its storage fences to the machine fence
 //	halted.go       needs no fence for the platform's own disks, if the platform reports the machine as stopped
 //	ways.go         applies the rule to those pods, with the facts of reader.go and disks.go
+//	vetoes.go       keeps a fence of the whole node from the pods that veto it
 //	verdict.go      lets only a confirmed failure call for a move
 //	destination.go  keeps the pods that no other node can run (podgroup.go)
 //	closure.go      finds the pods and volumes that move together

@@ -7,8 +7,6 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
-	schedulinghelpers "k8s.io/component-helpers/scheduling/corev1"
-	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
@@ -55,26 +53,12 @@ func (n *nodePlan) findWideFences(c *clusterView) (drivers, clusters sets.Set[st
 	return drivers, clusters.Delete("")
 }
 
-// cutsOffFor names a pod that has opted out of a fence with that scope, or returns "".
-func (n *nodePlan) cutsOffFor(scope volume.FenceScope) string {
+// cutsOffFor returns the veto against a fence with that scope, or zero.
+func (n *nodePlan) cutsOffFor(scope volume.FenceScope) move.Objection {
 	if scope < volume.ScopeDriver {
-		return ""
+		return move.Objection{}
 	}
 	return n.cutsOff
-}
-
-// scatteredByFence names a disk that the node's fence would put on two nodes, or returns "". Kubernetes moves all pods
-// off a machine that is off, including those that are to stay.
-func (n *nodePlan) scatteredByFence() string {
-	if !n.needsMachineOff() {
-		return ""
-	}
-	for _, p := range n.pods {
-		if p.facts.Scatters != "" {
-			return "switching node " + n.name + " off would move all its pods, but " + p.facts.Scatters
-		}
-	}
-	return ""
 }
 
 // wayOf names the way of a pod that leaves, for ha-sidecar status.
@@ -248,29 +232,4 @@ func checkAllPauses(s situation, m *plannedMove) (findings move.Findings) {
 		findings = findings.With(checkDriverPauses(s.clusterView, p.uses))
 	}
 	return findings
-}
-
-// checkVeto spares the machine of a pod that has itself opted out, such as a storage daemon without a claim.
-func checkVeto(s situation, m *plannedMove) move.Findings {
-	for _, p := range m.node.pods {
-		if optOut := s.reader().VetoOf(p.pod); optOut.Reason != "" {
-			return move.Findings{{Reason: move.NeighbourOptedOut, Detail: cutsOff(optOut)}}
-		}
-	}
-	return nil
-}
-
-// checkTaintVeto is checkVeto for a machine that is off already. Only a pod that the taint would delete has something to lose.
-func checkTaintVeto(s situation, m *plannedMove) move.Findings {
-	taint := nodestate.FenceTaint(m.node.state.BootID, s.now)
-	for _, p := range m.node.pods {
-		optOut := s.reader().VetoOf(p.pod)
-		if optOut.Reason == "" || p.pod.DeletionTimestamp != nil {
-			continue
-		}
-		if !schedulinghelpers.TolerationsTolerateTaint(klog.Background(), p.pod.Spec.Tolerations, &taint, true) {
-			return because(Code(move.NeighbourOptedOut), "declaring the machine off would delete another pod: "+optOut.Detail)
-		}
-	}
-	return nil
 }

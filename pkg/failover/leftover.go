@@ -40,7 +40,7 @@ func checkLeftover(s situation, m *plannedMove) (findings move.Findings) {
 	since := idleSince(s.clusterView, m.closure)
 	grace, why := graceToDetach(s.clusterView, m)
 	node := n.facts(m.pvs()...)
-	way, objection := move.Choose(node, move.Pod{Stuck: true, CutsOff: n.cutsOffFor(node.Fence), Scatters: n.scatteredByFence()})
+	way, objection := move.Choose(node, move.Pod{Stuck: true, CutsOff: n.cutsOffFor(node.Fence)})
 
 	switch until := since.Add(grace); {
 	case way == move.Stay && !s.now.Before(until):

@@ -35,7 +35,7 @@ func checkMountEvictionIsHarmless(s situation, m *plannedMove) move.Findings {
 		}
 
 		// If that pod needs this one to become Ready, neither would ever come back.
-		if lower := s.lowerOrdinalDown(p.pod); lower != "" {
+		if lower := s.reader().LowerOrdinalDown(p.pod); lower != "" {
 			return keepWaitingPod(s, m, "its StatefulSet would create no successor until pod "+lower+" is Ready", repair)
 		}
 	}

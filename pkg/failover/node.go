@@ -41,8 +41,9 @@ type nodePlan struct {
 	// only the volumes of the watched drivers.
 	users       map[string][]*podView
 	attachments map[string]*storagev1.VolumeAttachment
-	// cutsOff describes a pod that has opted out, and that a fence of the whole node would hit. It is empty if there is none.
-	cutsOff string
+	// vetoes are those of the node's pods. cutsOff is the one that keeps all pods from a fence of the whole node, or zero.
+	vetoes  []move.Veto
+	cutsOff move.Objection
 	// wideFences has the drivers whose fence cuts the node off from all their volumes, as the network fence does.
 	// wideClusters has the storage clusters of those volumes.
 	wideFences, wideClusters sets.Set[string]
@@ -85,15 +86,18 @@ func newNodePlan(c *clusterView, name string, state nodestate.State, fences []vo
 
 	n.wideFences, n.wideClusters = n.findWideFences(c)
 	n.lostStorage = n.hasLostStorage(c)
+	n.vetoes = n.findVetoes(c)
+	n.cutsOff = n.findLastingVeto()
 	n.chooseWays(c)
 
-	n.subject = move.Subject{Node: name, Sidecar: !c.drivers.IsCluster(), NodeDeleted: n.state.Deleted(), SharedDisk: slices.ContainsFunc(n.pods, (*podView).scatters)}
+	n.subject = move.Subject{Node: name, Sidecar: !c.drivers.IsCluster(), NodeDeleted: n.state.Deleted()}
 	if !n.state.Responds() && n.state.ShowsLife && c.Memory.Breaker.Open {
 		n.subject.Spared = "it still answers while several nodes fail, so its pods probably work"
 	}
 
 	n.writesAtRisk = n.findWritesAtRisk(c)
 	n.subject.Spared = cmp.Or(move.DescribeLocalWrites(n.writesAtRisk), n.subject.Spared)
+	n.subject = n.subject.WithVetoes(n.vetoes)
 	return n
 }
 

@@ -30,6 +30,8 @@ func (p *podView) owningPod() *v1.Pod {
 // snapshotObjects implements move.Objects.
 type snapshotObjects struct{ c *clusterView }
 
+func (o snapshotObjects) Pod(name types.NamespacedName) *v1.Pod { return o.c.podNamed(name) }
+
 func (o snapshotObjects) Claim(name types.NamespacedName) *v1.PersistentVolumeClaim {
 	return o.c.Claims[name]
 }

@@ -38,7 +38,8 @@ var safetySteps = []step{
 
 // harmSteps ask whether the pods would lose more by the move than by waiting, judged by the pods on other nodes.
 var harmSteps = []step{
-	checkLowerOrdinals,
+	checkOrdinals,
+	whileAllowed(checkNetworkVeto),
 }
 
 // limitSteps ask whether the move may begin now.

@@ -189,7 +189,7 @@ func checkTrialIsHarmless(s situation, m *plannedMove) move.Findings {
 
 		// If that pod needs this one to become Ready, neither would ever come back. Pods that share a volume cannot
 		// leave one after the other, so they only wait for the cooldown.
-		lower := s.lowerOrdinalDown(p.pod)
+		lower := s.reader().LowerOrdinalDown(p.pod)
 		movesAlong := hasWaited && slices.ContainsFunc(m.pods, func(other *podView) bool { return other.pod.Name == lower })
 		if lower != "" && !movesAlong {
 			return keep("the StatefulSet would create no successor until pod " + lower + " is Ready")

@@ -27,23 +27,19 @@ const (
 // that stays.
 func (n *nodePlan) chooseWays(c *clusterView) {
 	// optedOut has a pod that has opted out for each PersistentVolume.
-	optedOut := map[string]string{}
+	optedOut := map[string]move.Objection{}
 	for _, p := range n.pods {
 		scope := checkScope(c, p)
 		p.collectFacts(c, scope)
 		if !n.isFoundOff() {
 			p.facts.Loss = move.LossByDeletion(p.pod)
 		}
-		if kube.Finished(p.pod) {
+		if scope.Reason == "" || kube.Finished(p.pod) {
 			continue
 		}
 
 		for _, u := range p.ownUses() {
-			optedOut[u.PV.Name] = cmp.Or(optedOut[u.PV.Name], cutsOff(scope))
-		}
-		if n.anyFenceHits(p) && c.reader().MayVetoFence(p.pod) {
-			// A fence of the whole node would also end a pod that can never get its volume back.
-			n.cutsOff = cmp.Or(n.cutsOff, cutsOff(scope), cutsOff(checkTerminatingVolumes(c, p)))
+			optedOut[u.PV.Name] = cmp.Or(optedOut[u.PV.Name], cutsOff(move.Objection{Reason: move.NeighbourOptedOut, Detail: scope.Detail}))
 		}
 	}
 
@@ -52,7 +48,6 @@ func (n *nodePlan) chooseWays(c *clusterView) {
 		p.shareFacts()
 	}
 	n.noteDevicesWithoutPod(c)
-	scattered := n.scatteredByFence()
 	falseSync := n.describeFalseSync(c)
 
 	for _, p := range n.pods {
@@ -63,7 +58,6 @@ func (n *nodePlan) chooseWays(c *clusterView) {
 		}
 
 		facts := p.facts
-		facts.Scatters = cmp.Or(facts.Scatters, scattered)
 		if node.Fence == volume.ScopeDriver {
 			facts.LosesWrites = falseSync
 		}
@@ -105,26 +99,18 @@ func (n *nodePlan) factsFor(c *clusterView, p *podView) move.Node {
 
 // collectFacts notes what the rule needs to know about the pod itself.
 func (p *podView) collectFacts(c *clusterView, scope move.Objection) {
-	p.facts.Objection = cmp.Or(scope, move.CheckOwner(p.pod), checkClaims(p), checkTerminatingVolumes(c, p))
+	p.facts.Objection = cmp.Or(scope, move.CheckOwner(p.pod), checkClaims(p), c.reader().CheckTerminatingVolumes(p.pod))
 	p.facts.Stuck = isPastStopDeadline(c, p.pod)
 	p.facts.Unfenced = move.Unfenced(p.pod, p.claims(c))
 	p.noteSharedDisks(c)
 
 	for _, u := range p.ownUses() {
 		if c.isUnattached(u.handle) && p.facts.Unordered == "" {
-			onNetwork := c.reader().IsOnNetwork(c.Claims[u.claim], u.PV, c.mountOf(u, p.pod.Spec.NodeName))
+			onNetwork := c.reader().IsOnNetwork(c.Claims[u.claim], u.PV, c.mountOf(u.on(p.pod.Spec.NodeName)))
 			p.facts.Unordered = move.Unordered(p.pod, u.PV, onNetwork)
 			p.unknownFilesystem = !move.IsShare(u.PV, onNetwork)
 		}
 	}
-}
-
-// cutsOff words an opt-out for the pods that it keeps from being fenced.
-func cutsOff(optOut move.Objection) string {
-	if optOut.Reason == "" {
-		return ""
-	}
-	return "the fence would cut off another pod: " + optOut.Detail
 }
 
 // keepSharers makes pods stay that share an exclusive volume with a pod that stays: kube-controller-manager
@@ -161,27 +147,6 @@ func checkClaims(p *podView) move.Objection {
 	for _, u := range p.uses {
 		if u.PV == nil {
 			return objection(CodeClaimMissing, fmt.Sprintf("the claim %s of pod %s, or its PersistentVolume, does not exist, or they are not bound to each other", u.claim, move.PodName(p.pod)))
-		}
-	}
-	return move.Objection{}
-}
-
-// checkTerminatingVolumes objects to a pod that is the last one ever to get its volume. It works again if its node
-// returns, whereas its successor would be down for good.
-func checkTerminatingVolumes(c *clusterView, p *podView) move.Objection {
-	if p.pod.DeletionTimestamp != nil {
-		return move.Objection{}
-	}
-
-	for _, u := range p.uses {
-		if claim := c.Claims[u.claim]; claim != nil && claim.DeletionTimestamp != nil {
-			return move.Objection{Reason: move.VolumeTerminating, Detail: fmt.Sprintf("claim %s is being deleted, and would go with pod %s", u.claim, move.PodName(p.pod))}
-		}
-
-		source := kube.CSISource(u.PV)
-		if source != nil && u.PV.DeletionTimestamp != nil && kube.AttachRequired(c.reader().Driver(source.Driver)) {
-			return move.Objection{Reason: move.VolumeTerminating, Detail: fmt.Sprintf(
-				"PersistentVolume %s of pod %s is being deleted, so no attacher would attach it again", u.PV.Name, move.PodName(p.pod))}
 		}
 	}
 	return move.Objection{}

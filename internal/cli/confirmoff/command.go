@@ -2,7 +2,7 @@
 //
 //	command.go  reads the command line, and asks the user
 //	confirm.go  refuses a node that responds, and sets the taint
-//	preview.go  lists the pods that will be deleted
+//	preview.go  lists the pods that will be deleted, and refuses if that loses data
 //	remover.go  runs in the leader, and removes the taint once the machine runs
 package confirmoff
 
@@ -29,7 +29,8 @@ func NewCommand() *cobra.Command {
 		Use:   "confirm-off NODE",
 		Short: "Confirm that a failed node's machine is off, so that its pods can move",
 		Long: "confirm-off taints a node out-of-service until its next boot. Kubernetes then deletes its pods and detaches\n" +
-			"their volumes. It shows those pods and asks first, and refuses a node that responds.\n\n" + warning,
+			"their volumes. It shows those pods and asks first. It refuses a node that responds, and one whose\n" +
+			"pods would lose their data.\n\n" + warning,
 	}
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the node and show its pods, but change nothing")

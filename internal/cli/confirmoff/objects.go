@@ -38,6 +38,10 @@ func get[T any](o *liveObjects, read func(context.Context, string, metav1.GetOpt
 	return nil
 }
 
+func (o *liveObjects) Pod(name types.NamespacedName) *v1.Pod {
+	return get(o, o.client.CoreV1().Pods(name.Namespace).Get, name.Name)
+}
+
 func (o *liveObjects) Claim(name types.NamespacedName) *v1.PersistentVolumeClaim {
 	return get(o, o.client.CoreV1().PersistentVolumeClaims(name.Namespace).Get, name.Name)
 }

@@ -15,46 +15,74 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
-// preview lists the pods that the taint removes, with what the user may not expect of each.
-func (c *confirmation) preview(ctx context.Context, taint v1.Taint) error {
-	list, err := c.client.CoreV1().Pods("").List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + c.node})
+// preview lists the pods that the taint removes, with what the user may not expect of each. It fails if that would lose data.
+func (c *confirmation) preview(ctx context.Context, node *v1.Node, taint v1.Taint) error {
+	pods, err := c.listDeleted(ctx, taint)
 	if err != nil {
-		return fmt.Errorf("listing the pods of node %s: %w", c.node, err)
+		return err
 	}
-	// ha-sidecar moves a pod with a claim even if it tolerates the taint.
-	pods := slices.DeleteFunc(list.Items, func(pod v1.Pod) bool {
-		return len(kube.ClaimNames(&pod)) == 0 && slices.ContainsFunc(pod.Spec.Tolerations, func(t v1.Toleration) bool {
-			return t.TolerationSeconds == nil && t.ToleratesTaint(klog.FromContext(ctx), &taint, false)
-		})
-	})
-	c.printf("Pods on node %s that will be deleted by force: %d\n", c.node, len(pods))
+
 	objects := &liveObjects{ctx: ctx, client: c.client}
-	for i := range pods {
-		pod := &pods[i]
+	reader := move.Reader{Objects: objects}
+	vetoes := reader.VetoesOn(pods, reader.FailureOf(node, c.clock.Now()))
+	unread := objects.err
+
+	c.printf("Pods on node %s that will be deleted by force: %d\n", c.node, len(pods))
+	for _, pod := range pods {
 		c.printf("  %s\n", move.PodName(pod))
-		if metav1.GetControllerOf(pod) == nil {
-			c.printf("    ! has no controller, so nothing will recreate it\n")
-		}
-		if warning := checkOptOut(objects, pod); warning != "" {
+		for _, warning := range warnOf(pod, vetoes) {
 			c.printf("    ! %s\n", warning)
 		}
 		for _, claim := range slices.Sorted(maps.Values(kube.ClaimNames(pod))) {
 			c.printf("    %s\n", describeClaim(objects, pod, claim))
 		}
 	}
+	if unread != nil {
+		c.printf("! These pods could not be checked for an opt-out: %q\n", unread.Error())
+	}
+
+	if len(vetoes) > 0 && vetoes[0].Precaution != "" {
+		return fmt.Errorf("nothing was changed, because data would be lost: %s. First %s", vetoes[0].Detail, vetoes[0].Precaution)
+	}
 	return nil
 }
 
-// checkOptOut returns a warning, or "" if the pod is known not to have opted out.
-func checkOptOut(objects *liveObjects, pod *v1.Pod) string {
-	objects.err = nil
-	switch reason := (move.Reader{Objects: objects}).CheckScope(pod, nil).Reason; {
-	case reason == move.OptedOut, reason == move.ScopeInvalid:
-		return "has opted out of failover, which Kubernetes ignores"
-	case objects.err != nil:
-		return fmt.Sprintf("could not be checked for an opt-out: %q", objects.err.Error())
+// listDeleted returns the pods of the node that the taint removes.
+func (c *confirmation) listDeleted(ctx context.Context, taint v1.Taint) (pods []*v1.Pod, _ error) {
+	list, err := c.client.CoreV1().Pods("").List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + c.node})
+	if err != nil {
+		return nil, fmt.Errorf("listing the pods of node %s: %w", c.node, err)
 	}
-	return ""
+
+	for i := range list.Items {
+		pod := &list.Items[i]
+		tolerates := slices.ContainsFunc(pod.Spec.Tolerations, func(t v1.Toleration) bool {
+			return t.TolerationSeconds == nil && t.ToleratesTaint(klog.FromContext(ctx), &taint, false)
+		})
+
+		// ha-sidecar moves a pod with a claim even if it tolerates the taint.
+		if !tolerates || len(kube.ClaimNames(pod)) > 0 {
+			pods = append(pods, pod)
+		}
+	}
+	return pods, nil
+}
+
+// warnOf returns what a pod loses by its deletion, given the vetoes of its node.
+func warnOf(pod *v1.Pod, vetoes []move.Veto) (warnings []string) {
+	if metav1.GetControllerOf(pod) == nil {
+		warnings = append(warnings, "has no controller, so nothing will recreate it")
+	}
+	if loss := move.LossByDeletion(pod); loss != "" {
+		warnings = append(warnings, loss)
+	}
+
+	for _, veto := range vetoes {
+		if veto.Pod == pod {
+			warnings = append(warnings, "Kubernetes ignores that ha-sidecar would keep it: "+veto.Detail)
+		}
+	}
+	return warnings
 }
 
 func describeClaim(objects *liveObjects, pod *v1.Pod, name string) string {
@@ -66,6 +94,8 @@ func describeClaim(objects *liveObjects, pod *v1.Pod, name string) string {
 		return "! claim " + name + " is a shared disk: if its pods start on different nodes, they destroy its filesystem"
 	case objects.err != nil:
 		return fmt.Sprintf("! claim %q could not be checked: %q", name, objects.err.Error())
+	case claim != nil && claim.DeletionTimestamp != nil:
+		return "! claim " + name + " is being deleted, and goes with the pod"
 	case reader.VolumeOf(claim) == nil:
 		return fmt.Sprintf("! claim %q could not be checked: it is missing or not bound", name)
 	}

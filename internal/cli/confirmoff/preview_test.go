@@ -42,8 +42,8 @@ func withTwoPodsOnADisk(mode v1.PersistentVolumeAccessMode, attaches bool, claim
 	return api
 }
 
-func TestPreviewWarnsOfWhatFailoverWouldRefuse(t *testing.T) {
-	const sharedDisk, optedOut = "is a shared disk", "has opted out"
+func TestPreviewShowsWhatFailoverWouldRefuse(t *testing.T) {
+	const sharedDisk, optedOut = "is a shared disk", "is opted out"
 	for name, c := range map[string]struct {
 		mode        v1.PersistentVolumeAccessMode
 		attaches    bool
@@ -58,7 +58,7 @@ func TestPreviewWarnsOfWhatFailoverWouldRefuse(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			out, err := confirm(t, withTwoPodsOnADisk(c.mode, c.attaches, c.annotations), "n1\n", true)
-			if err != nil || strings.Contains(out, "could not be checked") {
+			if isRefused := err != nil; isRefused != (c.want == sharedDisk) || strings.Contains(out, "could not be checked") {
 				t.Errorf("%s: %v\n%s", name, err, out)
 			}
 			for _, warning := range []string{sharedDisk, optedOut} {

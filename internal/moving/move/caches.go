@@ -19,6 +19,7 @@ import (
 // cachedObjects implements Objects.
 type cachedObjects struct {
 	nodes        corelisters.NodeLister
+	pods         corelisters.PodLister
 	claims       corelisters.PersistentVolumeClaimLister
 	volumes      corelisters.PersistentVolumeLister
 	namespaces   corelisters.NamespaceLister
@@ -37,6 +38,7 @@ func CachedObjects(caches informers.SharedInformerFactory, statefulSets cache.St
 
 	return cachedObjects{
 		nodes:        core.Nodes().Lister(),
+		pods:         core.Pods().Lister(),
 		claims:       core.PersistentVolumeClaims().Lister(),
 		volumes:      core.PersistentVolumes().Lister(),
 		namespaces:   core.Namespaces().Lister(),
@@ -59,6 +61,10 @@ func CachedVolumes(caches informers.SharedInformerFactory) VolumeLookup {
 
 // orNil drops the error of a lister, which means that the object is missing.
 func orNil[T any](object *T, _ error) *T { return object }
+
+func (o cachedObjects) Pod(name types.NamespacedName) *v1.Pod {
+	return orNil(o.pods.Pods(name.Namespace).Get(name.Name))
+}
 
 func (o cachedObjects) Claim(name types.NamespacedName) *v1.PersistentVolumeClaim {
 	return orNil(o.claims.PersistentVolumeClaims(name.Namespace).Get(name.Name))

@@ -15,6 +15,7 @@ import (
 
 // Objects finds the objects around a pod, in a snapshot, in caches or on the API server. A missing one is nil.
 type Objects interface {
+	Pod(types.NamespacedName) *v1.Pod
 	Claim(types.NamespacedName) *v1.PersistentVolumeClaim
 	Volume(name string) *v1.PersistentVolume
 	Class(name string) *storagev1.StorageClass

@@ -28,6 +28,15 @@ const (
 	Scatters
 )
 
+// Describe words the risk for a pod and one of its volumes.
+func (risk DiskRisk) Describe(pod *v1.Pod, pv *v1.PersistentVolume) string {
+	disk := "PersistentVolume " + pv.Name + " has a disk filesystem that Kubernetes would mount on two nodes at once"
+	if risk == Scatters {
+		return disk + ", and pod " + PodName(pod) + " may start on another node than the volume's other pods"
+	}
+	return disk + ", and the successor of pod " + PodName(pod) + " may mount it before the old node has unmounted it"
+}
+
 // Mount is what the pod's node has reported about a filesystem. It is zero without a report.
 type Mount struct{ OnDisk, OnNetwork bool }
 
@@ -38,7 +47,7 @@ func (r Reader) DiskRiskOf(pod *v1.Pod, claim *v1.PersistentVolumeClaim, mount M
 	if pv == nil || !r.isSharedDisk(claim, pv, node, mount) {
 		return NoDiskRisk
 	}
-	if !needsDisk(pod, node) || r.isConfined(pod) {
+	if !r.needsDisk(pod, node) || r.isConfined(pod) {
 		return NoDiskRisk
 	}
 
@@ -121,18 +130,18 @@ func (r Reader) diskUsers(disk *v1.PersistentVolume, node string) (users []*v1.P
 			users = append(users, r.Users(pv)...)
 		}
 	}
-	return slices.DeleteFunc(users, func(pod *v1.Pod) bool { return !needsDisk(pod, node) })
+	return slices.DeleteFunc(users, func(pod *v1.Pod) bool { return !r.needsDisk(pod, node) })
 }
 
 // needsDisk reports whether a pod, or a successor that does not exist yet, uses its volumes after a move off a
 // node. A ReplicaSet replaces a pod as soon as it is being deleted, and a StatefulSet only once it is gone.
-func needsDisk(pod *v1.Pod, node string) bool {
+func (r Reader) needsDisk(pod *v1.Pod, node string) bool {
 	if kube.Finished(pod) {
-		return IsOwnedBy(pod, "StatefulSet")
+		return IsOwnedBy(pod, "StatefulSet") && !r.isScaledAway(pod)
 	}
 
-	replaced := pod.DeletionTimestamp != nil && IsOwnedBy(pod, "ReplicaSet")
-	return !replaced || pod.Spec.NodeName != node
+	getsNoSuccessor := pod.DeletionTimestamp != nil && IsOwnedBy(pod, "ReplicaSet") || r.isScaledAway(pod)
+	return !getsNoSuccessor || pod.Spec.NodeName != node
 }
 
 // isConfined reports whether no other node can run a successor of the pod.

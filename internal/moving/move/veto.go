@@ -1,28 +1,161 @@
 package move
 
 import (
+	"cmp"
+	"fmt"
 	"strings"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
+
+// A fence of a whole node, and the taint out-of-service, hit every pod there. This file alone says which pods must not be
+// hit. The plan, confirm-off and the remedies all ask it, and the power fence follows the plan (ADR 69).
+
+// Veto is why one pod keeps its whole node from being fenced.
+type Veto struct {
+	Pod *v1.Pod
+	Finding
+	// Precaution is what a user must do before the machine is declared off, or data is lost. It is empty if no data is
+	// at stake.
+	Precaution string
+}
+
+// Failure has what the objects do not show of a node's failure. The zero value stands for a node that has not failed.
+type Failure struct {
+	// Since is when the failure was first noticed, and ConfirmedAt is when it was confirmed.
+	Since, ConfirmedAt, Now time.Time
+	// IsUp reports whether another node works.
+	IsUp func(node string) bool
+	// HasLostVolume reports whether a volume of a pod on any node is reported to fail. It may be nil.
+	HasLostVolume func(*v1.Pod) bool
+	// MountOf returns what the node has reported about a volume's filesystem. It may be nil.
+	MountOf func(*v1.PersistentVolume) Mount
+}
+
+// FailureOf describes a node that does not respond, for a caller that has only the objects.
+func (r Reader) FailureOf(node *v1.Node, now time.Time) Failure {
+	since := nodestate.Reported(node).Since
+	return Failure{Since: since, ConfirmedAt: since, Now: now, IsUp: func(name string) bool {
+		return r.AnyNode(func(other *v1.Node) bool { return other.Name == name && nodestate.Reported(other).Ready() })
+	}}
+}
+
+// VetoesOn returns the vetoes of the pods of one node. Those that keep data come first.
+func (r Reader) VetoesOn(pods []*v1.Pod, failure Failure) []Veto {
+	byUID := map[types.UID]*v1.Pod{}
+	for _, pod := range pods {
+		byUID[pod.UID] = pod
+	}
+
+	var keepData, others []Veto
+	for _, pod := range pods {
+		for _, veto := range r.vetoesOf(pod, RootOwner(pod, byUID), failure) {
+			veto.Pod = pod
+			switch {
+			case veto.Precaution != "":
+				keepData = append(keepData, veto)
+			case veto.Reason != "":
+				others = append(others, veto)
+			}
+		}
+	}
+	return append(keepData, others...)
+}
+
+// vetoesOf returns the result of each check of a pod, which is zero if the check has no objection.
+func (r Reader) vetoesOf(pod, owner *v1.Pod, failure Failure) []Veto {
+	// The pods of a shared disk may belong to several namespaces, so no namespace's annotation overrules that veto.
+	sharedDisk := r.vetoForSharedDisk(pod, failure)
+	if kube.Finished(pod) || !r.mayVetoFence(pod) {
+		return []Veto{sharedDisk}
+	}
+	return []Veto{sharedDisk, r.vetoForTerminatingVolume(pod), r.vetoForOptOut(pod, owner), {Finding: r.CheckOrdinals(pod, failure)}}
+}
 
 // IgnoresVeto reports whether a value of volume.AnnotationFenceVeto overrules the pods of its namespace.
 func IgnoresVeto(value string) bool { return strings.EqualFold(strings.TrimSpace(value), "ignore") }
 
-// MayVetoFence reports whether a pod's opt-out also keeps its whole node from being fenced. An administrator overrules
-// that on the Namespace, which the namespace's own users cannot edit.
-func (r Reader) MayVetoFence(pod *v1.Pod) bool {
+// mayVetoFence is false if an administrator has overruled a pod on its Namespace, which the namespace's own users cannot
+// edit.
+func (r Reader) mayVetoFence(pod *v1.Pod) bool {
 	namespace := r.Namespace(pod.Namespace)
 	return namespace == nil || !IgnoresVeto(namespace.Annotations[volume.AnnotationFenceVeto])
 }
 
-// VetoOf returns the opt-out by which a pod keeps its machine from being switched off, or zero.
-func (r Reader) VetoOf(pod *v1.Pod) Objection {
-	if kube.Finished(pod) || !r.MayVetoFence(pod) {
-		return Objection{}
+// vetoForOptOut applies the whole scope to a pod with a claim. Any other pod, such as a storage daemon, must have opted
+// out itself, or a namespace of stateless pods would keep every machine on.
+func (r Reader) vetoForOptOut(pod, owner *v1.Pod) Veto {
+	optOut := CheckOwnScope(pod)
+	if len(kube.ClaimNames(pod)) > 0 {
+		optOut = r.CheckScope(pod, owner)
 	}
-	return CheckOwnScope(pod)
+
+	if optOut.Reason == "" {
+		return Veto{}
+	}
+	return Veto{Finding: Finding{Reason: NeighbourOptedOut, Detail: optOut.Detail}}
+}
+
+func (r Reader) vetoForSharedDisk(pod *v1.Pod, failure Failure) Veto {
+	for _, claim := range r.ClaimsOf(pod) {
+		pv := r.VolumeOf(claim)
+		var mount Mount
+		if pv != nil && failure.MountOf != nil {
+			mount = failure.MountOf(pv)
+		}
+
+		if r.DiskRiskOf(pod, claim, mount) == Scatters {
+			return Veto{
+				Finding:    Finding{Reason: SharedDisk, Detail: Scatters.Describe(pod, pv)},
+				Precaution: "scale the workloads that use PersistentVolume " + pv.Name + " to zero",
+			}
+		}
+	}
+	return Veto{}
+}
+
+func (r Reader) vetoForTerminatingVolume(pod *v1.Pod) (veto Veto) {
+	for _, claim := range r.ClaimsOf(pod) {
+		objection := r.checkTerminating(pod, claim)
+		if objection.Reason == "" {
+			continue
+		}
+
+		veto.Finding = Finding{Reason: objection.Reason, Detail: objection.Detail}
+		if pv := r.VolumeOf(claim); pv != nil && pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimRetain {
+			veto.Precaution = "set the reclaim policy of PersistentVolume " + pv.Name + " to Retain"
+			return veto
+		}
+	}
+	return veto
+}
+
+// CheckTerminatingVolumes objects to a pod that is the last one ever to get its volume. It works again if its node
+// returns, whereas its successor would be down for good.
+func (r Reader) CheckTerminatingVolumes(pod *v1.Pod) (objection Objection) {
+	for _, claim := range r.ClaimsOf(pod) {
+		objection = cmp.Or(objection, r.checkTerminating(pod, claim))
+	}
+	return objection
+}
+
+func (r Reader) checkTerminating(pod *v1.Pod, claim *v1.PersistentVolumeClaim) Objection {
+	pv := r.VolumeOf(claim)
+	source := kube.CSISource(pv)
+
+	switch {
+	case pod.DeletionTimestamp != nil:
+		return Objection{}
+	case claim.DeletionTimestamp != nil:
+		return Objection{VolumeTerminating, fmt.Sprintf("claim %s/%s is being deleted, and would go with pod %s", claim.Namespace, claim.Name, PodName(pod))}
+	case source != nil && pv.DeletionTimestamp != nil && kube.AttachRequired(r.Driver(source.Driver)):
+		return Objection{VolumeTerminating, fmt.Sprintf("PersistentVolume %s of pod %s is being deleted, so no attacher would attach it again", pv.Name, PodName(pod))}
+	}
+	return Objection{}
 }

@@ -82,8 +82,8 @@ type Pod struct {
 	Scatters string
 	// Unfenced describes what the pod can write that the fence does not cover.
 	Unfenced string
-	// CutsOff names a pod that has opted out and would lose a volume to the fence.
-	CutsOff string
+	// CutsOff is the veto of another pod that the fence would hit.
+	CutsOff Objection
 	// LosesWrites describes acknowledged writes, of any pod of the node, that the fence would lose.
 	LosesWrites string
 }
@@ -129,8 +129,8 @@ func Choose(node Node, pod Pod) (Way, Objection) {
 	case pod.Unfenced != "" && node.Fence != volume.ScopeMachine:
 		// A storage fence leaves the pod running, and it could still write to its other volumes.
 		return Stay, Objection{UnsafeVolume, pod.Unfenced}
-	case pod.CutsOff != "":
-		return Stay, Objection{NeighbourOptedOut, pod.CutsOff}
+	case pod.CutsOff.Reason != "":
+		return Stay, pod.CutsOff
 	case pod.LosesWrites != "":
 		return Stay, Objection{FenceLosesWrites, pod.LosesWrites}
 	default:

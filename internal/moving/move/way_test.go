@@ -11,7 +11,7 @@ func TestChoose(t *testing.T) {
 		optOut = Pod{Objection: Objection{OptedOut, "by its claim"}}
 		stuck  = Pod{Stuck: true}
 		// risky has everything that speaks against one way alone.
-		risky = Pod{Stuck: true, Unordered: "share", Unfenced: "hostPath", CutsOff: "neighbour"}
+		risky = Pod{Stuck: true, Unordered: "share", Unfenced: "hostPath", CutsOff: Objection{NeighbourOptedOut, "neighbour"}}
 	)
 	for _, tc := range []struct {
 		name      string
@@ -22,7 +22,7 @@ func TestChoose(t *testing.T) {
 	}{
 		{"a node that responds is asked", Node{Responds: true}, Pod{}, Ask, Objection{}},
 		{"it is asked though it could be fenced", Node{Responds: true, Fence: volume.ScopeVolume}, Pod{}, Ask, Objection{}},
-		{"asking needs no fence to cover the pod", Node{Responds: true}, Pod{Unfenced: "hostPath", CutsOff: "neighbour"}, Ask, Objection{}},
+		{"asking needs no fence to cover the pod", Node{Responds: true}, Pod{Unfenced: "hostPath", CutsOff: Objection{NeighbourOptedOut, "neighbour"}}, Ask, Objection{}},
 		{"asking needs no attachment", Node{Responds: true, Unattached: true}, Pod{}, Ask, Objection{}},
 		{"asking needs the mounts in order", Node{Responds: true, Unattached: true}, Pod{Unordered: "share"}, Stay, Objection{UnorderedMounts, "share"}},
 		{"an objection holds against asking", Node{Responds: true}, optOut, Stay, optOut.Objection},
@@ -36,11 +36,11 @@ func TestChoose(t *testing.T) {
 		{"a failed node needs a fence", Node{}, Pod{}, Stay, Objection{Reason: NoFence}},
 		{"a fence needs an attachment", Node{Fence: volume.ScopeVolume, Unattached: true}, Pod{}, Stay, Objection{Reason: AttachNotRequired}},
 		{"a fence must cover all that the pod writes", Node{Fence: volume.ScopeVolume}, Pod{Unfenced: "hostPath"}, Stay, Objection{UnsafeVolume, "hostPath"}},
-		{"a fence must spare a pod that opted out", Node{Fence: volume.ScopeDriver}, Pod{CutsOff: "neighbour"}, Stay, Objection{NeighbourOptedOut, "neighbour"}},
+		{"a fence must spare a pod that opted out", Node{Fence: volume.ScopeDriver}, Pod{CutsOff: Objection{NeighbourOptedOut, "neighbour"}}, Stay, Objection{NeighbourOptedOut, "neighbour"}},
 		{"an objection holds behind a fence", Node{Fence: volume.ScopeVolume}, optOut, Stay, optOut.Objection},
 
 		{"the power covers all that a pod writes", Node{Fence: volume.ScopeMachine, Unattached: true}, Pod{Unordered: "share", Unfenced: "hostPath"}, BehindFence, Objection{}},
-		{"the power must spare a pod that opted out", Node{Fence: volume.ScopeMachine}, Pod{CutsOff: "neighbour"}, Stay, Objection{NeighbourOptedOut, "neighbour"}},
+		{"the power must spare a pod that opted out", Node{Fence: volume.ScopeMachine}, Pod{CutsOff: Objection{NeighbourOptedOut, "neighbour"}}, Stay, Objection{NeighbourOptedOut, "neighbour"}},
 		{"a stuck pod does not switch its machine off", Node{Responds: true, Fence: volume.ScopeMachine}, stuck, Stay, Objection{Reason: CannotStop}},
 
 		{"a stuck pod is fenced", Node{Responds: true, Fence: volume.ScopeVolume}, stuck, BehindFence, Objection{}},

@@ -28,10 +28,19 @@ type Subject struct {
 	NodeHeld, NodePaused, NodeCordoned, NodeDeleted bool
 	// NodeFenced is true if the node's hold lasts until its old mounts are gone.
 	NodeFenced bool
-	// SharedDisk is true if pods of the node share a disk filesystem that Kubernetes would mount twice.
-	SharedDisk bool
+	// Veto describes the first veto of the node's pods, and Precaution is that of the veto. Both may be empty.
+	Veto, Precaution string
 	// Sidecar is true if ha-sidecar runs beside a driver.
 	Sidecar bool
+}
+
+// WithVetoes returns the subject for a node whose pods have these vetoes.
+func (s Subject) WithVetoes(vetoes []Veto) Subject {
+	if len(vetoes) > 0 && s.Precaution == "" {
+		s.Veto = vetoes[0].Detail
+		s.Precaution = vetoes[0].Precaution
+	}
+	return s
 }
 
 // Reword returns a remedy with the settings that this kind of installation has.
@@ -48,6 +57,8 @@ func (s Subject) whyKeptOn() string {
 	switch {
 	case s.Spared != "":
 		return s.Spared
+	case s.Veto != "":
+		return s.Veto
 	case s.NodePaused:
 		return "failover is paused for it"
 	case s.NodeCordoned:
@@ -59,7 +70,7 @@ func (s Subject) whyKeptOn() string {
 // WayOut returns the remedy of a pod's outage, and its one command if there is one. No command stops a pod that works.
 func (f Finding) WayOut(s Subject, pod *v1.Pod) (remedy, command string) {
 	switch row := f.Reason.Row(); {
-	case row.EndsIfOff && s.Confirmable && !s.SharedDisk && s.whyKeptOn() == "":
+	case row.EndsIfOff && s.Confirmable && s.whyKeptOn() == "":
 		return "make sure that the machine of node " + s.Node + " is off, and only then confirm it; a machine that still runs can destroy the data", ConfirmOff + " " + s.Node
 	case row.Action == Uncordon && s.Spared == "":
 		command = "kubectl uncordon " + s.Node
@@ -124,8 +135,8 @@ func (f Finding) RemedyFor(s Subject) string {
 // or has no Node to taint.
 func (s Subject) declareOff() string {
 	switch {
-	case s.SharedDisk:
-		return "scale the workloads that share a disk there to zero before you confirm that, or two nodes may mount it"
+	case s.Precaution != "":
+		return s.Precaution + " before you confirm that, or data is lost"
 	case s.NodeDeleted:
 		return "delete the VolumeAttachments that name the node"
 	}

@@ -9,7 +9,7 @@ import (
 
 func TestNoWayOutHasAConfirmationThatFailsOrHarms(t *testing.T) {
 	for _, row := range rows {
-		for _, s := range []Subject{{Confirmable: true, SharedDisk: true}, {NodeDeleted: true}} {
+		for _, s := range []Subject{{Confirmable: true, Veto: "a shared disk", Precaution: "scale to zero"}, {NodeDeleted: true}} {
 			s.Node = "n1"
 			if remedy, command := (Finding{Reason: row.Reason}).WayOut(s, &v1.Pod{}); strings.Contains(remedy+command, "confirm-off") {
 				t.Errorf("%s for %+v: %s: %s", row.Reason, s, remedy, command)

@@ -35,10 +35,13 @@ func (t *Tracker) Subjects() func(node string) move.Subject {
 // subjectOf returns the facts about a node that choose the wording of a remedy. record is zero if failover has no plan
 // for the node yet. Only that record has what the node has reported of its mounts.
 func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane.Roles, local func() localdisks.Data) move.Subject {
-	s := move.Subject{Node: name, Sidecar: !t.cfg.Drivers.IsCluster(), SharedDisk: record.Subject.SharedDisk || t.sharedDiskOn(name)}
+	s := move.Subject{Node: name, Sidecar: !t.cfg.Drivers.IsCluster(), Veto: record.Subject.Veto, Precaution: record.Subject.Precaution}
 	node, err := t.nodes.Get(name)
 	if err != nil {
 		s.NodeDeleted = name != ""
+		if s.NodeDeleted {
+			s = s.WithVetoes(t.reader.VetoesOn(t.allPodsOn(name), move.Failure{}))
+		}
 		return s
 	}
 
@@ -69,9 +72,9 @@ func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane
 		s.Spared = t.findDataAtRisk(node, local)
 	}
 
-	// The taint out-of-service would make Kubernetes delete the pods that have opted out of failover too.
-	if slices.ContainsFunc(t.allPodsOn(name), func(pod *v1.Pod) bool { return t.reader.VetoOf(pod).Reason != "" }) {
-		s.Spared = cmp.Or(s.Spared, "a pod there has opted out")
+	// The taint out-of-service would make Kubernetes delete the pods that veto a fence too.
+	if s.Confirmable {
+		s = s.WithVetoes(t.reader.VetoesOn(t.allPodsOn(name), t.reader.FailureOf(node, t.cfg.Clock.Now())))
 	}
 	return s
 }
@@ -103,9 +106,4 @@ func (t *Tracker) findControlPlane() controlplane.Roles {
 		state, _ := t.stateOf(node.Name)
 		return state.Phase() == nodestate.Up
 	})
-}
-
-// sharedDiskOn reports whether the taint out-of-service could spread the pods of one disk over two nodes.
-func (t *Tracker) sharedDiskOn(node string) bool {
-	return slices.ContainsFunc(t.podsOn(node), func(pod *v1.Pod) bool { return t.reader.WorstDiskRiskOf(pod) == move.Scatters })
 }

@@ -2,19 +2,12 @@ package outage
 
 import (
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 // LowerOrdinalDown returns the name of the pod that keeps a StatefulSet from recreating this one, or "".
-func (t *Tracker) LowerOrdinalDown(pod *v1.Pod) string {
-	set := t.reader.StatefulSet(move.StatefulSetOf(pod))
-	return move.LowerOrdinalDown(set, pod, func(name types.NamespacedName) *v1.Pod {
-		lower, _ := t.pods.Pods(name.Namespace).Get(name.Name) // nil if it is missing
-		return lower
-	})
-}
+func (t *Tracker) LowerOrdinalDown(pod *v1.Pod) string { return t.reader.LowerOrdinalDown(pod) }
 
 // AwaitLowerOrdinal explains that a pod gets no successor until another pod of its StatefulSet is Ready.
 func AwaitLowerOrdinal(namespace, lower string) move.Finding {

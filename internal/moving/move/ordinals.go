@@ -1,0 +1,187 @@
+package move
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+)
+
+// By default, a StatefulSet recreates a pod only while all its pods with a lower ordinal are Ready. If one of those is
+// unready because it needs the failed pod, as a member of a quorum does, a deletion would keep both down for good.
+
+const (
+	// probesShowWithin is how long the readiness probes of the other members may take to show that their quorum is lost.
+	// With Kubernetes' defaults they take 30 s.
+	probesShowWithin = time.Minute
+	// failureShowsWithin is how much later than a pod's peers ha-sidecar may learn of its failure.
+	failureShowsWithin = 3 * time.Minute
+)
+
+// Replica is a pod's place in its StatefulSet.
+type Replica struct {
+	Set     types.UID
+	Ordinal int
+}
+
+// ReplicaOf returns a pod's place in its StatefulSet. It is zero for other pods.
+func ReplicaOf(pod *v1.Pod) Replica {
+	if !IsOwnedBy(pod, "StatefulSet") {
+		return Replica{}
+	}
+
+	owner := metav1.GetControllerOfNoCopy(pod)
+	ordinal, err := strconv.Atoi(strings.TrimPrefix(pod.Name, owner.Name+"-"))
+	if err != nil {
+		return Replica{}
+	}
+	return Replica{Set: owner.UID, Ordinal: ordinal}
+}
+
+// ordinalsOf returns the ordinals that a StatefulSet wants, from first up to but excluding end.
+func ordinalsOf(set *appsv1.StatefulSet) (first, end int) {
+	first = int(ptr.Deref(set.Spec.Ordinals, appsv1.StatefulSetOrdinals{}).Start)
+	return first, first + int(ptr.Deref(set.Spec.Replicas, 1))
+}
+
+func memberName(set *appsv1.StatefulSet, ordinal int) types.NamespacedName {
+	return types.NamespacedName{Namespace: set.Namespace, Name: set.Name + "-" + strconv.Itoa(ordinal)}
+}
+
+// orderedSetOf returns a pod's StatefulSet if that has the policy OrderedReady, or nil.
+func (r Reader) orderedSetOf(pod *v1.Pod) *appsv1.StatefulSet {
+	name := StatefulSetOf(pod)
+	if name.Name == "" {
+		return nil
+	}
+	if set := r.StatefulSet(name); set != nil && set.Spec.PodManagementPolicy == appsv1.OrderedReadyPodManagement {
+		return set
+	}
+	return nil
+}
+
+// isScaledAway reports whether a pod's StatefulSet no longer wants its ordinal.
+func (r Reader) isScaledAway(pod *v1.Pod) bool {
+	if !IsOwnedBy(pod, "StatefulSet") {
+		return false
+	}
+	set := r.StatefulSet(StatefulSetOf(pod))
+	if set == nil {
+		return false
+	}
+
+	_, end := ordinalsOf(set)
+	return ReplicaOf(pod).Ordinal >= end
+}
+
+// LowerOrdinalDown returns the name of the pod that keeps a StatefulSet from recreating this one, or "". With the
+// policy OrderedReady, that is the first pod with a lower ordinal that is missing or not Ready.
+func (r Reader) LowerOrdinalDown(pod *v1.Pod) string {
+	set := r.orderedSetOf(pod)
+	if set == nil {
+		return ""
+	}
+
+	first, _ := ordinalsOf(set)
+	for ordinal, own := first, ReplicaOf(pod).Ordinal; ordinal < own; ordinal++ {
+		name := memberName(set, ordinal)
+		if lower := r.Pod(name); lower == nil || lower.DeletionTimestamp != nil || kube.Finished(lower) || !IsReady(lower) {
+			return name.Name
+		}
+	}
+	return ""
+}
+
+// CheckOrdinals keeps a failed pod whose deletion could leave its StatefulSet unable to restart. It returns zero for any
+// other pod.
+func (r Reader) CheckOrdinals(pod *v1.Pod, failure Failure) Finding {
+	// Our caches have the Ready condition only of pods with a claim.
+	isKept := pod.DeletionTimestamp == nil && !kube.Finished(pod) && len(kube.ClaimNames(pod)) > 0
+	set := r.orderedSetOf(pod)
+	if !isKept || set == nil || failure.ConfirmedAt.IsZero() {
+		return Finding{}
+	}
+
+	// The first ordinal waits for no other. If it is replaced too, all volumes are freed at once, so that the waits do
+	// not add up.
+	first, _ := ordinalsOf(set)
+	firstMember := r.Pod(memberName(set, first))
+	if failure.replacesWith(pod, firstMember) {
+		return Finding{}
+	}
+
+	for ordinal, own := first, ReplicaOf(pod).Ordinal; ordinal < own; ordinal++ {
+		lower := r.Pod(memberName(set, ordinal))
+		if failure.replacesWith(pod, lower) {
+			break
+		}
+		if !IsReady(lower) {
+			return failure.awaitLowerOrdinal(pod, lower)
+		}
+	}
+
+	until := failure.ConfirmedAt.Add(probesShowWithin)
+	if !failure.Now.Before(until) || r.keepsMajority(set, pod, failure) {
+		return Finding{}
+	}
+	return Finding{Reason: NoSuccessor, Until: until, Remedy: "with podManagementPolicy: Parallel, no pod waits for another", Detail: "pod " + PodName(pod) +
+		" stays until " + text.Time(until) + ", because at least half of its StatefulSet is down. If that makes pod " + PodName(firstMember) +
+		" unready, the StatefulSet would create no successor"}
+}
+
+// replacesWith reports whether another member of a failed pod's StatefulSet, which may be nil, gets a successor too.
+func (f Failure) replacesWith(pod, member *v1.Pod) bool {
+	if member == nil || member.DeletionTimestamp != nil || kube.Finished(member) {
+		return true
+	}
+	return member.Spec.NodeName == pod.Spec.NodeName || !f.IsUp(member.Spec.NodeName)
+}
+
+// awaitLowerOrdinal keeps a pod for a lower ordinal that is not Ready on a working node.
+func (f Failure) awaitLowerOrdinal(pod, lower *v1.Pod) Finding {
+	// A new leader times each failure from its own start, so the pod's Ready condition may show an earlier time.
+	failedAt := f.Since
+	if !IsReady(pod) {
+		failedAt = Earlier(failedAt, ReadyChangedAt(pod))
+	}
+
+	// A pod that was unready long before the failure has a fault of its own, which may last for days.
+	if !WaitsForMounts(lower) && failedAt.Sub(ReadyChangedAt(lower)) > failureShowsWithin {
+		return Finding{}
+	}
+
+	return Finding{
+		Reason: NoSuccessor,
+		Detail: "the StatefulSet would create no successor of pod " + PodName(pod) + " until pod " + PodName(lower) + " is Ready (podManagementPolicy: OrderedReady)",
+		Remedy: "bring pod " + PodName(lower) + " back first; if it waits for its peers, repair node " + pod.Spec.NodeName + ", and delete none of these pods",
+	}
+}
+
+// keepsMajority reports whether more than half of a StatefulSet works without a failed pod and its node.
+func (r Reader) keepsMajority(set *appsv1.StatefulSet, pod *v1.Pod, failure Failure) bool {
+	first, end := ordinalsOf(set)
+	working := 0
+	for ordinal := first; ordinal < end && 2*working <= end-first; ordinal++ {
+		member := r.Pod(memberName(set, ordinal))
+
+		// Only existing pods are counted through, because a user can ask for any number of replicas.
+		if member == nil && r.Pod(memberName(set, ordinal+1)) == nil {
+			break
+		}
+		if failure.replacesWith(pod, member) || !IsReady(member) {
+			continue
+		}
+		if failure.HasLostVolume == nil || !failure.HasLostVolume(member) {
+			working++
+		}
+	}
+	return 2*working > end-first
+}
