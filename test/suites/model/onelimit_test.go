@@ -125,7 +125,7 @@ var keptPods = map[string]func(*world){
 		w.run(time.Minute)
 		w.each(func(m *machine) { m.broken.Insert("db-job") }, "n1")
 	},
-	"a share that would get a second writer": func(w *world) {
+	"an opt-out on a share, where the kubelet exits": func(w *world) {
 		w.do(func() {
 			w.addFileUser("notes", "n1")
 			w.editPod(w.podOf("notes").Name, optOut)
