@@ -35,7 +35,7 @@ func (p plan) decision() Decision {
 		Brake: Brake{Breaker: breaker, State: breaker.State(), Failing: p.domain.Failing, Excluded: p.domain.Excluded, Carriers: p.domain.Nodes, Limit: p.domain.Limit},
 		Look:  p.due, Memory: p.memory,
 	}
-	d.Brake.Drivers = slices.Sorted(maps.Keys(p.memory.Breakers))
+	d.Brake.Drivers = p.limitedDrivers
 	for _, vol := range p.volumes {
 		d.Answers = append(d.Answers, vol.answer(p.nodes[vol.key.Node].subject))
 	}
@@ -97,21 +97,11 @@ func (p Policy) limits() budget.Limits {
 	return budget.Limits{MaxFailingNodes: p.MaxFailingNodes, MaxSilentNodes: p.MaxSilentNodes, Cooldown: p.StormCooldown, EarlyTrial: p.EarlyTrial, HoldOff: p.HoldOff, MovesPerMinute: p.MovesPerMinute, Backoff: budget.Backoff(p.Backoff)}
 }
 
-func (m Memory) ledger(drivers []string) budget.Ledger {
+func (m Memory) ledger() budget.Ledger {
 	l := budget.Ledger{
-		Breakers: map[string]budget.Breaker{}, Grants: map[types.UID]budget.Grant{}, Workloads: map[budget.Workload]budget.History{},
+		Breakers: m.Breakers, Machines: m.Machines, Grants: map[types.UID]budget.Grant{}, Workloads: map[budget.Workload]budget.History{},
 		Trials: convert(m.Trials, func(t Trial) budget.Trial { return budget.Trial(t) }),
 		Spent:  convert(m.Spent, func(s Spending) budget.Spending { return budget.Spending(s) }),
-	}
-
-	for _, driver := range drivers {
-		breaker := m.Breakers[driver]
-		if m.Breakers == nil {
-			breaker = m.Breaker
-		}
-		if breaker.Open {
-			l.Breakers[driver] = budget.Breaker(breaker)
-		}
 	}
 
 	for uid, g := range m.Grants {
@@ -123,18 +113,12 @@ func (m Memory) ledger(drivers []string) budget.Ledger {
 	return l
 }
 
-func memoryOf(drivers volume.Drivers, l budget.Ledger, cleared sets.Set[volume.Key], idle map[types.UID]time.Time) Memory {
+func memoryOf(l budget.Ledger, cleared sets.Set[volume.Key], idle map[types.UID]time.Time) Memory {
 	m := Memory{
-		Breaker: Breaker(l.Strictest()), Grants: map[types.UID]Grant{}, Workloads: map[Workload]History{}, Cleared: map[volume.Key]struct{}{}, Idle: idle,
+		Breaker: Breaker(l.Strictest()), Breakers: l.Breakers, Machines: l.Machines,
+		Grants: map[types.UID]Grant{}, Workloads: map[Workload]History{}, Cleared: map[volume.Key]struct{}{}, Idle: idle,
 		Trials: convert(l.Trials, func(t budget.Trial) Trial { return Trial(t) }),
 		Spent:  convert(l.Spent, func(s budget.Spending) Spending { return Spending(s) }),
-	}
-
-	if drivers.IsCluster() && m.Breaker.Open {
-		m.Breakers = map[string]Breaker{}
-		for driver, breaker := range l.Breakers {
-			m.Breakers[driver] = Breaker(breaker)
-		}
 	}
 
 	for uid, g := range l.Grants {

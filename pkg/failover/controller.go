@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -190,11 +189,6 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 		d := p.decision()
 		c.memory = p.memory
 		c.metrics.observe(d, c.cfg.Clock.Since(now))
-
-		if !maps.Equal(p.uncounted, c.current().plan.uncounted) {
-			// The fences have judged the nodes by the last plan's count, so plan once more with the new one.
-			c.trigger.fire()
-		}
 
 		before := c.enforced()
 		troubles := c.troublesOf(p)

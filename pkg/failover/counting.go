@@ -12,8 +12,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
-// The limits exist to notice a common cause. This file decides which nodes are evidence of one, for the circuit breaker
-// and the power fence alike (ADR 60).
+// The limits exist to notice a common cause. This file leaves out the nodes that are no evidence of one, because nothing
+// is left to do for them. internal/moving/budget then counts those of the others that have failed together (ADR 60).
 
 // counting is how the limits count a node.
 type counting int
@@ -186,13 +186,4 @@ func isCovered(c *clusterView, p *podView) bool {
 	isWatched := func(pv *v1.PersistentVolume) bool { return c.drivers.HandleOf(kube.CSISource(pv)) != "" }
 	movable := move.CheckOwner(p.pod).Reason == "" && !move.IsForced(p.pod)
 	return movable && c.reader().Covers(p.pod, p.owningPod(), isWatched)
-}
-
-// IsParked reports whether a node that is down does not use up the limit on failing nodes.
-func (c *Controller) IsParked(node string) bool { return c.current().plan.uncounted[node] != counted }
-
-// HasFailedEarlier reports whether such a node has failed, rather than being down on purpose. It then counts against
-// the majority of nodes that must work.
-func (c *Controller) HasFailedEarlier(node string) bool {
-	return c.current().plan.uncounted[node] == excluded
 }

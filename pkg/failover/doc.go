@@ -16,7 +16,7 @@
 //	controller.go   plans again when a verdict or a relevant object (handlers.go) changes
 //	caches.go       reads the informers' caches into an immutable Snapshot, which view.go and failure.go interpret
 //	plan.go         makePlan, a pure function, does the rest, the oldest failure first (order.go)
-//	limits.go       describes the cluster to internal/moving/budget, with the nodes that count (counting.go)
+//	limits.go       describes the cluster to internal/moving/budget, with the nodes that count (counting.go, paths.go)
 //	storage.go      finds out whether the storage of a failing volume works on another node
 //	node.go         is the plan of one node: its state, its fence, its pods and their moves
 //	escalation.go   escalates from its storage fences to the machine fence

@@ -101,7 +101,7 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 		return
 	}
 
-	p.passes(m, checkObstacle, checkAllPauses)
+	p.passes(m, checkMachines, checkAllPauses)
 
 	// A power-off could interrupt an upgrade or a repair, so such a machine is only read.
 	if planned := checkPlannedDowntime(p.situation, m); planned != nil {
@@ -113,7 +113,7 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 	}
 
 	// Without the backoff, a workload that takes its node down would have one machine after another switched off.
-	if !p.passes(m, checkVeto, checkLostWrites, ask((*budget.Budget).CheckBackoff)) {
+	if !p.passes(m, checkVeto, checkLostWrites, p.checkSeries, ask((*budget.Budget).CheckBackoff)) {
 		return
 	}
 
@@ -210,12 +210,33 @@ func waitsOnNode(pod *v1.Pod) bool {
 	return pod.Spec.NodeName != "" && pod.Status.Phase == v1.PodPending && pod.DeletionTimestamp == nil
 }
 
-func checkObstacle(_ situation, m *plannedMove) move.Findings {
-	if obstacle := m.node.fences[0].Obstacles[m.node.name]; obstacle != "" {
-		detail := fmt.Sprintf("the machine of node %s is not switched off: %s", m.node.name, obstacle)
-		return move.Findings{{Reason: move.Reason(CodeNoPowerFence), Detail: detail, Note: m.node.explainUntrustedTaint()}}
+// checkMachines applies the limit to a power-off, and what the power fence knows against it.
+func checkMachines(s situation, m *plannedMove) move.Findings {
+	n := m.node
+	findings := s.limiter.CheckMachines(m.request)
+	if obstacle := n.fences[0].Obstacles[n.name]; obstacle != "" {
+		findings = move.KeepsMachineOn(n.name, obstacle)
 	}
-	return nil
+
+	for i := range findings {
+		findings[i].Note = n.explainUntrustedTaint()
+	}
+	return findings
+}
+
+// checkSeries spares a machine that shows life or frees no pod, while earlier power-offs have not shown that a reboot
+// helps. A dead machine is exempt, so that one machine that never boots does not end all power fencing.
+func (p *planner) checkSeries(s situation, m *plannedMove) move.Findings {
+	n := m.node
+	isDead := !n.state.ShowsLife && len(m.volumes) > 0
+	if isDead || hold.WasSwitchedOff(n.object) {
+		return nil
+	}
+
+	return s.limiter.CheckSeries(m.request, func(node string) bool {
+		isNext := p.nodes[node] != nil && p.nodes[node].last().order == move.SwitchMachineOff
+		return isNext || hold.WasSwitchedOff(s.Nodes[node])
+	})
 }
 
 // explainUntrustedTaint names the setting by which a stopped machine would need no fence, or returns "".

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -12,18 +13,20 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // observe describes the cluster as the limits need it.
 func observe(c *clusterView) budget.Observation {
-	nodes, down := countDown(c)
+	carriers := countCarriers(c)
+	machines := countMachines(c)
 	seen := budget.Observation{
-		Now: c.now, Started: c.Started, Complete: c.Synced,
-		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), JustReturned: countJustReturned(c), Excluded: findExcluded(c), Silent: c.Evidence.Silent,
-		Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c), StorageMayBeDown: findFailingStorage(c), Hanging: findHanging(c),
-		Reconnecting: c.Evidence.Reconnecting,
-		Present:      findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateForLimits, UsersOf: userFinder(c),
+		Now: c.now, Started: c.Started, Complete: c.Synced, Drivers: c.driverNames(),
+		Carriers: carriers, Machines: machines, DownSince: findDownSince(c, slices.Concat(carriers.Failing, machines.Failing)),
+		Unconfirmed: findUnconfirmedNodes(c), Reconnecting: c.Evidence.Reconnecting, JustReturned: countJustReturned(c),
+		Paths: findLostPaths(c, sets.New(carriers.Failing...)), Present: findPresent(c),
+		StorageOf: c.storageOf, StateOf: c.stateForLimits, UsersOf: userFinder(c),
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(c.holds)) {
@@ -34,30 +37,65 @@ func observe(c *clusterView) budget.Observation {
 	return seen
 }
 
-// countDown counts the nodes with any covered driver that are meant to work, and returns those that are not Ready.
-func countDown(c *clusterView) (nodes int, down sets.Set[string]) {
-	down = sets.New[string]()
-	for name := range c.Nodes {
-		if kube.RunsDriver(c.CSINodes[name], c.drivers.Has) && c.counts(name) {
-			nodes++
-			if !c.stateOf(name).Ready() {
-				down.Insert(name)
-			}
+// countNodes counts the nodes that selects returns, and that are meant to work.
+func countNodes(c *clusterView, selects func(node string) bool, fails func(nodestate.State) bool) budget.Count {
+	count := budget.Count{Silent: c.Evidence.Silent}
+	for _, name := range c.nodeNames {
+		if !selects(name) {
+			continue
 		}
+
+		if c.uncounted[name] == excluded {
+			count.Excluded = append(count.Excluded, name)
+		}
+		if c.counts(name) {
+			count.Nodes++
+		}
+		if c.counts(name) && fails(c.stateOf(name)) {
+			count.Failing = append(count.Failing, name)
+		}
+	}
+	return count
+}
+
+// countMachines counts all nodes. An overdue Lease is enough, because a short outage ends before any node is not Ready.
+func countMachines(c *clusterView) budget.Count {
+	return countNodes(c, func(string) bool { return true }, func(state nodestate.State) bool { return state.Phase() != nodestate.Up })
+}
+
+// countCarriers counts the nodes with any covered driver.
+func countCarriers(c *clusterView) budget.Count {
+	hasDriver := func(node string) bool { return kube.RunsDriver(c.CSINodes[node], c.drivers.Has) }
+	count := countNodes(c, hasDriver, func(state nodestate.State) bool { return !state.Ready() })
+
+	down := sets.New(count.Failing...)
+	for key := range c.verdicts {
+		state := c.stateOf(key.Node)
+		if !countsAsFailing(c, key) || down.Has(key.Node) || !state.Failed() {
+			continue
+		}
+
+		// Without these, nodes that are deleted in a mass failure would make it look smaller.
+		if state.Deleted() {
+			count.Nodes++
+		}
+		down.Insert(key.Node)
 	}
 
-	for key := range c.verdicts {
-		switch state := c.stateOf(key.Node); {
-		case !countsAsFailing(c, key), down.Has(key.Node), !state.Failed():
-		case state.Deleted():
-			// Without these, nodes that are deleted in a mass failure would make it look smaller.
-			nodes++
-			down.Insert(key.Node)
-		default:
-			down.Insert(key.Node)
+	count.Failing = sets.List(down)
+	return count
+}
+
+// findDownSince returns when some nodes stopped being Ready. It goes by their conditions, so that a new leader tells an old
+// failure from a new one. It omits the nodes that are still Ready, or deleted.
+func findDownSince(c *clusterView, nodes []string) map[string]time.Time {
+	since := map[string]time.Time{}
+	for _, name := range nodes {
+		if state := nodestate.Reported(c.Nodes[name]); !state.Ready() && !state.Since.IsZero() {
+			since[name] = state.Since
 		}
 	}
-	return nodes, down
+	return since
 }
 
 // countJustReturned counts the nodes with any covered driver that have only just become Ready. The other nodes of their
@@ -75,75 +113,48 @@ func countJustReturned(c *clusterView) (nodes int) {
 	return nodes
 }
 
-// findExcluded returns the excluded nodes that have a covered driver, in order.
-func findExcluded(c *clusterView) (names []string) {
-	for name, how := range c.uncounted {
-		if how == excluded && kube.RunsDriver(c.CSINodes[name], c.drivers.Has) {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
 // countsAsFailing reports whether a volume is inaccessible now. Suspect verdicts, recent stalls and failed mounts do not count.
 func countsAsFailing(c *clusterView, key volume.Key) bool {
 	f := c.failureOf(key)
 	return f.isCurrent() && !f.ofMount && !f.isRecentStall(c.now) && c.counts(key.Node)
 }
 
-// findLost returns by driver the nodes that are up, and have lost a volume.
-func findLost(c *clusterView, down sets.Set[string]) map[string][]string {
-	lost := nodesByDriver{}
-	for key := range c.verdicts {
-		up := !down.Has(key.Node) && !c.stateOf(key.Node).Deleted()
-		if up && countsAsFailing(c, key) {
-			lost.add(c.drivers.DriverOf(key.Handle), key.Node)
-		}
+// mayCount reports whether a failure will count once it is confirmed, or its stall lasts. In a storage outage that
+// happens node by node, and the first node's pods must not move meanwhile.
+func mayCount(c *clusterView, f failure) bool {
+	if !f.reported || f.ofMount || c.stateOf(f.key.Node).Deleted() || !c.counts(f.key.Node) {
+		return false
 	}
-	return lost
+
+	mayBeConfirmed := !f.confirmed && c.now.Sub(f.since) < c.Policy.StormWindow
+	return mayBeConfirmed || f.isRecentStall(c.now)
 }
 
-// findUnconfirmed returns by driver the nodes that will count as failing once their verdicts are confirmed, or their
-// stalls last. In a storage outage that happens one by one, and the first node's pods must not move meanwhile.
-func findUnconfirmed(c *clusterView) map[string][]string {
-	nodes := nodesByDriver{}
+// findUnconfirmedNodes returns the nodes whose own failures may soon count.
+func findUnconfirmedNodes(c *clusterView) []string {
+	nodes := sets.New[string]()
 	for key := range c.verdicts {
-		f := c.failureOf(key)
-		mayBeConfirmed := !f.confirmed && c.now.Sub(f.since) < c.Policy.StormWindow
-
-		switch {
-		case !f.reported, f.ofMount, c.stateOf(key.Node).Deleted(), !c.counts(key.Node):
-		case mayBeConfirmed && f.ofNode:
-			nodes.add(budget.AllDrivers, key.Node)
-		case mayBeConfirmed, f.isRecentStall(c.now):
-			nodes.add(c.drivers.DriverOf(key.Handle), key.Node)
+		if f := c.failureOf(key); f.ofNode && mayCount(c, f) {
+			nodes.Insert(key.Node)
 		}
 	}
-	return nodes
+	return sets.List(nodes)
 }
 
-// findHanging returns the drivers with a failure that an eviction may not end.
-func findHanging(c *clusterView) sets.Set[string] {
+// listLimitedDrivers returns the drivers with a circuit breaker that is not closed, if this process serves several.
+func listLimitedDrivers(c *clusterView, m Memory) []string {
+	if !c.drivers.IsCluster() || len(m.Breakers) == 0 {
+		return nil
+	}
+
 	drivers := sets.New[string]()
-	for key := range c.verdicts {
-		if f := c.failureOf(key); f.reported && !f.past && c.counts(key.Node) && mayNeedFence(c, f) {
-			drivers.Insert(c.drivers.DriverOf(key.Handle))
-		}
+	for circuit := range m.Breakers {
+		drivers.Insert(circuit.Driver)
 	}
-	return drivers
+	return sets.List(drivers)
 }
 
 func mayNeedFence(c *clusterView, f failure) bool { return f.stalled || f.ofNode || isStuck(c, f.key) }
-
-// nodesByDriver has sorted lists.
-type nodesByDriver map[string][]string
-
-func (n nodesByDriver) add(driver, node string) {
-	if i, found := slices.BinarySearch(n[driver], node); !found {
-		n[driver] = slices.Insert(n[driver], i, node)
-	}
-}
 
 func findPresent(c *clusterView) sets.Set[types.UID] {
 	present := sets.New[types.UID]()

@@ -20,7 +20,7 @@ import (
 // hasLostStorage reports whether a node that responds has lost every volume that its network fence would cut off, and
 // that fence can be set. During a mass failure the storage itself may be down, and the pods resume when it is back.
 func (n *nodePlan) hasLostStorage(c *clusterView) bool {
-	if len(n.wideFences) == 0 || !n.state.Responds() || c.Memory.Breaker.Open {
+	if len(n.wideFences) == 0 || !n.state.Responds() {
 		return false
 	}
 
@@ -34,7 +34,7 @@ func (n *nodePlan) hasLostStorage(c *clusterView) bool {
 			return false
 		}
 
-		if !n.mayBeCutOffFrom(vol) {
+		if !n.mayBeCutOffFrom(vol) || c.Memory.hasOpenBreaker(vol.pv) {
 			return false
 		}
 		lostAny = lostAny || lost

@@ -7,14 +7,17 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // Memory is the state that one decision hands to the next.
 type Memory struct {
-	// Breaker is the strictest circuit breaker. With Policy.Drivers, Breakers has each that is not closed.
+	// Breaker is the strictest circuit breaker. Breakers has each that is not closed.
 	Breaker  Breaker
-	Breakers map[string]Breaker
+	Breakers map[budget.Circuit]budget.Breaker
+	// Machines is the circuit breaker that only a power-off must pass.
+	Machines budget.Breaker
 	// Trials are the moves that the half-open circuit breaker let through, until
 	// they have succeeded.
 	Trials []Trial
@@ -40,6 +43,11 @@ type Memory struct {
 func (m Memory) hasGrant(uid types.UID) bool {
 	_, granted := m.Grants[uid]
 	return granted
+}
+
+// hasOpenBreaker reports whether the last decision found a mass failure that concerns a volume, which may be nil.
+func (m Memory) hasOpenBreaker(pv *v1.PersistentVolume) bool {
+	return m.Breakers[budget.Ledger{Breakers: m.Breakers}.CircuitOf(move.StorageOf(pv))].Open
 }
 
 func (m Memory) clears(v volume.Verdict) bool {

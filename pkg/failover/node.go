@@ -91,7 +91,7 @@ func newNodePlan(c *clusterView, name string, state nodestate.State, fences []vo
 	n.chooseWays(c)
 
 	n.subject = move.Subject{Node: name, Sidecar: !c.drivers.IsCluster(), NodeDeleted: n.state.Deleted()}
-	if !n.state.Responds() && n.state.ShowsLife && c.Memory.Breaker.Open {
+	if !n.state.Responds() && n.state.ShowsLife && n.isInMassFailure(c) {
 		n.subject.Spared = "it still answers while several nodes fail, so its pods probably work"
 	}
 
@@ -99,6 +99,16 @@ func newNodePlan(c *clusterView, name string, state nodestate.State, fences []vo
 	n.subject.Spared = cmp.Or(move.DescribeLocalWrites(n.writesAtRisk), n.subject.Spared)
 	n.subject = n.subject.WithVetoes(n.vetoes)
 	return n
+}
+
+// isInMassFailure reports whether the last plan found a mass failure that concerns the node or one of its volumes.
+func (n *nodePlan) isInMassFailure(c *clusterView) bool {
+	for name := range n.users {
+		if c.Memory.hasOpenBreaker(c.Volumes[name]) {
+			return true
+		}
+	}
+	return c.Memory.Machines.Open
 }
 
 func (n *nodePlan) isOff() bool      { return n.state.Phase() == nodestate.Off }

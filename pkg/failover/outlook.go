@@ -45,7 +45,7 @@ func isLiftedByUser(f move.Finding) bool {
 func obstacleAfterPause(s situation, m *plannedMove) move.Finding {
 	steps := limitSteps
 	if m.node.needsMachineOff() {
-		steps = []step{ask((*budget.Budget).CheckMassFailure), checkObstacle, checkVeto}
+		steps = []step{ask((*budget.Budget).CheckMassFailure), checkMachines, checkVeto}
 	}
 
 	resumed := *m

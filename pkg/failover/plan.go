@@ -33,12 +33,12 @@ type plan struct {
 	// domain has the nodes that the circuit breaker counts, and those that fail among them.
 	domain budget.Domain
 
-	// massFailure is true while more nodes fail than the limit allows.
+	// massFailure is true while more nodes are down than the limit allows.
 	massFailure bool
-	// failingStorage has, by driver, why its storage as a whole seems to be down.
-	failingStorage map[string]move.Finding
-	// uncounted has the nodes that the limit on failing nodes leaves out, and in which way.
-	uncounted map[string]counting
+	// failingStorage has why a storage as a whole seems to be down.
+	failingStorage map[move.Storage]move.Finding
+	// limitedDrivers are those with a circuit breaker that is not closed, if this process serves several.
+	limitedDrivers []string
 
 	// memory goes into the next Snapshot.
 	memory Memory
@@ -97,14 +97,14 @@ func newPlanner(s situation) *planner {
 // the planner, for a forecast to go on from.
 func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	c := newClusterView(s, now)
-	b, succeeded := budget.Observe(s.Policy.limits(), s.Memory.ledger(c.driverNames()), observe(c))
+	b, succeeded := budget.Observe(s.Policy.limits(), s.Memory.ledger(), observe(c))
 	p := newPlanner(situation{clusterView: c, limiter: b, releasable: findReleasableHolds(c, b)})
 
 	maps.Copy(p.mountHolds, s.Memory.MountHolds)
 	maps.Copy(p.mountTries, s.Memory.MountTries)
 	p.cleared.Insert(findCleared(c, succeeded)...).Insert(releaseForPendingPods(p.situation)...)
 
-	result := plan{nodes: p.nodes, domain: b.Domain(), massFailure: b.IsMassFailure(), failingStorage: b.FailingStorage(), uncounted: c.uncounted}
+	result := plan{nodes: p.nodes, domain: b.Domain(), massFailure: b.IsMassFailure(), failingStorage: b.FailingStorage()}
 	for _, key := range p.inOrder(slices.Collect(maps.Keys(c.verdicts))) {
 		if vol, unhealthy := p.planVolume(c.verdicts[key]); unhealthy {
 			result.volumes = append(result.volumes, vol)
@@ -116,7 +116,8 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	p.planReboots()
 
 	result.due = move.Earlier(result.due, move.Earlier(p.endMountHolds(), p.nextPoll()))
-	result.memory = memoryOf(c.drivers, b.Close(), p.cleared, p.idle)
+	result.memory = memoryOf(b.Close(), p.cleared, p.idle)
+	result.limitedDrivers = listLimitedDrivers(c, result.memory)
 	result.memory.MountHolds = p.mountHolds
 	result.memory.MountTries = p.mountTries
 	return result, p

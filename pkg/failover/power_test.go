@@ -87,6 +87,7 @@ func TestRulesOfThePowerFence(t *testing.T) {
 		// The limits.
 		{"a new leader", []string{"started"}, ActionWait, []Code{CodeHoldOff}},
 		{"too many nodes fail", []string{"node n2 not-ready"}, ActionWait, []Code{CodeBreakerOpen}},
+		{"too many fail with a limit of 100%", []string{"node n2 not-ready", "policy max-failing-nodes=100%", "node n4"}, ActionRefuse, []Code{CodeNoPowerFence}},
 		{"too many are about to", []string{"pod web on=n2 uses=share", "verdict share n2 source=node unconfirmed"}, ActionWait, []Code{CodeStormSuspected}},
 
 		// Only this process can switch the machine off.

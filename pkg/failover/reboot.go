@@ -16,7 +16,7 @@ func (p *planner) planReboots() {
 		if !isFencedAndEmpty(p.clusterView, name) {
 			continue
 		}
-		if n := p.node(name).last(); n.needsMachineOff() && n.order == 0 && mayReboot(p.situation, n) {
+		if n := p.node(name).last(); n.needsMachineOff() && n.order == 0 && p.mayReboot(n) {
 			n.order = move.RebootMachine
 		}
 	}
@@ -29,17 +29,18 @@ func isFencedAndEmpty(c *clusterView, node string) bool {
 }
 
 // mayReboot applies the vetoes and limits of a power-off. It frees no pod, so any pod with a claim spares the machine.
-func mayReboot(s situation, n *nodePlan) bool {
+func (p *planner) mayReboot(n *nodePlan) bool {
+	s := p.situation
 	_, paused := kube.Paused(n.object)
-	hasData := slices.ContainsFunc(n.pods, func(p *podView) bool { return len(p.uses) > 0 && !move.IsForced(p.pod) })
+	hasData := slices.ContainsFunc(n.pods, func(pod *podView) bool { return len(pod.uses) > 0 && !move.IsForced(pod.pod) })
 
 	// Only a new boot is gained, so nothing may be put at risk for it.
 	if paused || hasData || n.isCordoned() || s.limiter.IsMassFailure() {
 		return false
 	}
 
-	m := &plannedMove{closure: &closure{node: n}}
-	findings := slices.Concat(checkObstacle(s, m), checkVeto(s, m), s.limiter.CheckHoldOff(budget.Request{}))
+	m := &plannedMove{closure: &closure{node: n}, request: budget.Request{Node: n.name}}
+	findings := slices.Concat(checkMachines(s, m), checkVeto(s, m), p.checkSeries(s, m), s.limiter.CheckHoldOff(m.request))
 	for _, held := range s.holds[n.name].Fenced() {
 		if driver := s.csiDriver(s.drivers.DriverOf(held.Handle)); driver != nil {
 			findings = findings.With(checkPause("CSIDriver", driver))

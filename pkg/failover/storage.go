@@ -6,7 +6,6 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
-	volumehelpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -17,17 +16,6 @@ import (
 // A volume fails in the same way whether its node or the whole storage is at fault, and a move helps only in the first
 // case. This file finds out whether the same storage works on another node.
 
-// storageKind identifies the volumes that probably live on one storage system.
-type storageKind struct{ driver, class string }
-
-func storageKindOf(pv *v1.PersistentVolume) storageKind {
-	source := kube.CSISource(pv)
-	if source == nil {
-		return storageKind{}
-	}
-	return storageKind{driver: source.Driver, class: volumehelpers.GetPersistentVolumeClass(pv)}
-}
-
 // storageUse is how the pods of one node fare with one kind of storage.
 type storageUse struct {
 	// runs is true if a pod runs with a volume that is not reported to fail.
@@ -37,13 +25,13 @@ type storageUse struct {
 }
 
 // usesOf has an entry for each node on which a pod has, or waits for, a volume of one kind.
-func (c *clusterView) usesOf(kind storageKind) map[string]storageUse {
+func (c *clusterView) usesOf(kind move.Storage) map[string]storageUse {
 	return once(c.storageUses, kind, func() map[string]storageUse {
 		uses := map[string]storageUse{}
 		for _, pv := range c.allVolumes() {
 			// The name of a Released volume's claim may belong to a claim on other storage by now.
 			isBound := pv.Spec.ClaimRef != nil && pv.Status.Phase != v1.VolumeReleased
-			if isBound && storageKindOf(pv) == kind {
+			if isBound && move.StorageOf(pv) == kind {
 				c.addUses(uses, pv)
 			}
 		}
@@ -102,7 +90,7 @@ func (c *clusterView) hasSoundMount(pod *v1.Pod, handle volume.Handle) bool {
 // useElsewhere sums up how the other nodes fare with the storage of a volume. used is false if no pod there has that
 // storage, or waits for it.
 func (c *clusterView) useElsewhere(vol *member) (sum storageUse, used bool) {
-	for node, use := range c.usesOf(storageKindOf(vol.pv)) {
+	for node, use := range c.usesOf(move.StorageOf(vol.pv)) {
 		if node != vol.key.Node {
 			used = true
 			sum.runs = sum.runs || use.runs
@@ -112,35 +100,27 @@ func (c *clusterView) useElsewhere(vol *member) (sum storageUse, used bool) {
 	return sum, used
 }
 
-// findFailingStorage returns the drivers that report lost paths on two or more nodes, confirmed or not, while no other
+// storageOf returns the storage of a volume. Its class is empty if no PersistentVolume has the handle.
+func (c *clusterView) storageOf(handle volume.Handle) move.Storage {
+	if pvs := c.pvByHandle[handle]; len(pvs) > 0 {
+		return move.StorageOf(pvs[0])
+	}
+	return move.Storage{Driver: c.drivers.DriverOf(handle)}
+}
+
+// storageMayBeDown reports whether some volumes have lost paths on two or more nodes, confirmed or not, while no other
 // node has a working volume with the StorageClass of one of them.
-func findFailingStorage(c *clusterView) sets.Set[string] {
-	lost := nodesByDriver{}
-	kinds := sets.New[storageKind]()
-	for key := range c.verdicts {
-		if !reportsLostPath(c, key) {
-			continue
-		}
-
-		lost.add(c.drivers.DriverOf(key.Handle), key.Node)
-		for _, pv := range c.pvByHandle[key.Handle] {
-			kinds.Insert(storageKindOf(pv))
+func storageMayBeDown(c *clusterView, failures []failure) bool {
+	nodes := sets.New[string]()
+	storages := sets.New[move.Storage]()
+	for _, f := range failures {
+		if reportsLostPath(c, f.key) {
+			nodes.Insert(f.key.Node)
+			storages.Insert(c.storageOf(f.key.Handle))
 		}
 	}
 
-	failing := sets.New[string]()
-	for driver, nodes := range lost {
-		if len(nodes) > 1 {
-			failing.Insert(driver)
-		}
-	}
-
-	for kind := range kinds {
-		if failing.Has(kind.driver) && c.isKnownToWorkOutside(kind, sets.New(lost[kind.driver]...)) {
-			failing.Delete(kind.driver)
-		}
-	}
-	return failing
+	return len(nodes) > 1 && !slices.ContainsFunc(storages.UnsortedList(), func(storage move.Storage) bool { return c.isKnownToWorkOutside(storage, nodes) })
 }
 
 // reportsLostPath reports whether a mounted volume is reported to fail now, on a node that responds.
@@ -153,7 +133,7 @@ func reportsLostPath(c *clusterView, key volume.Key) bool {
 }
 
 // isKnownToWorkOutside reports whether a volume of one kind works on any other node than the given ones.
-func (c *clusterView) isKnownToWorkOutside(kind storageKind, nodes sets.Set[string]) bool {
+func (c *clusterView) isKnownToWorkOutside(kind move.Storage, nodes sets.Set[string]) bool {
 	for node, use := range c.usesOf(kind) {
 		if nodes.Has(node) || !use.runs {
 			continue

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -35,7 +36,7 @@ type clusterView struct {
 	// uncounted has the nodes that do not use up the limit.
 	uncounted map[string]counting
 	// storageUses memoizes usesOf.
-	storageUses map[storageKind]map[string]storageUse
+	storageUses map[move.Storage]map[string]storageUse
 	// assumed is nil except in a forecast.
 	assumed *assumption
 }
@@ -46,7 +47,7 @@ func newClusterView(s Snapshot, now time.Time) *clusterView {
 	c := &clusterView{
 		Snapshot: s, now: now, drivers: s.Policy.drivers(), nodeNames: slices.Sorted(maps.Keys(s.Nodes)), failed: sets.New(s.Failed...),
 		verdicts: verdicts, pvByHandle: map[volume.Handle][]*v1.PersistentVolume{}, holds: map[string]hold.Hold{}, destroyed: findDestroyed(s),
-		storageUses: map[storageKind]map[string]storageUse{},
+		storageUses: map[move.Storage]map[string]storageUse{},
 	}
 	maps.DeleteFunc(c.verdicts, func(key volume.Key, _ volume.Verdict) bool { return isLeftToSidecar(c, key) })
 

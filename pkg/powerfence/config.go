@@ -52,10 +52,8 @@ func (noEvidence) NoteReadsOff(string, time.Time, bool) {}
 type Config struct {
 	// File is the path of the devices. It is read again while the controller runs.
 	File string
-	// MaxFailingNodes is how many of all nodes may fail while one is switched off. It is never half or more.
-	MaxFailingNodes intstr.IntOrString
-	// MaxSilentNodes replaces it for nodes whose ports are silent, unless it is zero.
-	MaxSilentNodes intstr.IntOrString
+	// MaxFailingNodes and MaxSilentNodes are the Planner's limits. They only raise the default of maxOffsPerHour.
+	MaxFailingNodes, MaxSilentNodes intstr.IntOrString
 	// ReconnectTimeout is that of health.Config. The controller only warns if it is too long.
 	ReconnectTimeout time.Duration
 	// Evidence is optional.
@@ -71,11 +69,6 @@ type Config struct {
 	InMaintenance func() []string
 	// Reboots returns the failed nodes that no pod waits for, and that only a new boot makes usable again. It is optional.
 	Reboots func() []string
-	// IsParked reports whether a node is down for a known cause, and so is excluded from the limit. It is optional.
-	IsParked func(node string) bool
-	// HasFailedEarlier reports whether an excluded node has failed, rather than being down on purpose, and so counts against
-	// the majority that must work. By default that is true for the machines that this fence has switched off.
-	HasFailedEarlier func(node string) bool
 	// NoteDestroyed is called when Controller.Destroyed has a new node. It is optional.
 	NoteDestroyed func(node string)
 	Heartbeats    Heartbeats
@@ -100,9 +93,6 @@ func (c *Config) complete() error {
 	}
 	if c.Evidence == nil {
 		c.Evidence = noEvidence{}
-	}
-	if c.IsParked == nil {
-		c.IsParked = func(string) bool { return false }
 	}
 	if c.NoteDestroyed == nil {
 		c.NoteDestroyed = func(string) {}

@@ -77,7 +77,6 @@ type Controller struct {
 	readersChanged chan struct{}
 	// offCountChanged signals a power-off that is not stored yet.
 	offCountChanged chan struct{}
-	limit           budget.Machines
 	findings        findings
 	reports         reports
 	logins          logins
@@ -85,8 +84,6 @@ type Controller struct {
 	deleted         deletedNodes
 	waits           waits
 	readings        readings
-	// charging is held from the last check of the limits until the power-off is counted.
-	charging sync.Mutex
 	// misspelt has the device.spelling of each device whose agent has ignored a parameter. Those are not used any more.
 	misspelt sync.Map
 	reported events.Dedup[eventKey, string]
@@ -124,8 +121,6 @@ func New(cfg Config) (*Controller, error) {
 	c.syncing = semaphore.NewWeighted(1)
 	c.offCountChanged = make(chan struct{}, 1)
 	c.readersChanged = make(chan struct{}, 1)
-	c.limit.MaxFailingNodes = cfg.MaxFailingNodes
-	c.limit.MaxSilentNodes = cfg.MaxSilentNodes
 
 	c.findings.byNode = map[string]finding{}
 	c.waits.byNode = map[string]status.Wait{}
@@ -137,9 +132,6 @@ func New(cfg Config) (*Controller, error) {
 	c.quotas.paidAt = map[string]time.Time{}
 	c.quotas.nextRuns = map[job]nextRun{}
 
-	if cfg.HasFailedEarlier == nil {
-		c.cfg.HasFailedEarlier = c.hasSentOff
-	}
 	c.call = c.callAndSpend
 	c.file.Store(f)
 
@@ -192,7 +184,6 @@ func (c *Controller) Run(ctx context.Context) error {
 
 	known := map[string]*progress{}
 	c.repeat(ctx, tick, nil, func(ctx context.Context) {
-		c.noteMassFailure()
 		c.updateGauges()
 
 		names := sets.New(c.cfg.Planner.PowerOffs()...).Insert(c.cfg.InMaintenance()...).Insert(c.listReboots()...)

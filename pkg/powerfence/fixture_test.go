@@ -11,8 +11,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // The tests that run the controller are in test/suites/model.
 const (
-	namespace  = "ns"
-	maxFailing = 2
+	namespace = "ns"
 	// oneDevice gives each node the device of its name. The agent is never run.
 	oneDevice = `requireProof: false
 devices:

@@ -17,7 +17,7 @@ import (
 )
 
 // Obstacles explains for each of the nodes why its machine may not be switched off once it has failed. It omits
-// those that may, and changes nothing.
+// those that may, and changes nothing. The limit on failing nodes is not among these: the Planner applies it.
 func (c *Controller) Obstacles(names []string) map[string]string {
 	if len(names) == 0 {
 		return nil
@@ -25,16 +25,14 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 
 	nodes := c.listNodes()
 	t := c.trust()
-	count := c.countNodes(nodes)
 
-	general := cmp.Or(c.findGeneralObstacle(nodes), c.limit.Check(count, c.cfg.Clock.Now()))
+	general := c.findGeneralObstacle(nodes)
 	var sharers map[string]string
 	if general == "" {
 		sharers = t.file.findSharers(nodes)
 	}
 
 	obstacles := map[string]string{}
-	oneMore := c.limit.CheckOneMore(count)
 	findHarm := c.harmFinder(t.file, nodes)
 	for _, name := range names {
 		node, err := c.nodes.Get(name)
@@ -47,13 +45,13 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 
 		// These concern switching a machine off. The power of a node in maintenance is only read.
 		if !c.isInMaintenance(node) {
-			why = cmp.Or(why, findHarm(node), c.findSeriesObstacle(node, count), c.findRateObstacle(node, len(nodes)))
+			why = cmp.Or(why, findHarm(node), c.findRateObstacle(node, len(nodes)))
 		}
 		why = cmp.Or(why, t.findObstacle(node), c.findSuspectDevice(node, t.file))
 
-		// For a working node this is a forecast, which has to count that node as failing too.
+		// For a working node this is a forecast.
 		if c.isUp(node) {
-			why = cmp.Or(why, oneMore, c.findSilentDevice(t, node))
+			why = cmp.Or(why, c.findSilentDevice(t, node))
 		}
 
 		if why != "" {

@@ -10,7 +10,6 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/tools/record"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
@@ -71,11 +70,10 @@ func TestObstacles(t *testing.T) {
 	taint := func(node *v1.Node) {
 		node.Spec.Taints = []v1.Taint{{Key: v1.TaintNodeOutOfService, Value: volume.PowerTaintValue(node.Status.NodeInfo.BootID)}}
 	}
-	const tooMany, controlPlane = "3 of 6 nodes fail", "control-plane node"
+	const controlPlane = "control-plane node"
 	for name, tc := range map[string]struct {
 		edit    func(n []*v1.Node)
 		overdue []string
-		limit   string
 		stopped bool
 		up      bool
 		// silent has the nodes whose devices did not answer.
@@ -91,12 +89,6 @@ func TestObstacles(t *testing.T) {
 		"no boot ID":     {edit: func(n []*v1.Node) { n[0].Status.NodeInfo.BootID = "" }, want: "no boot ID"},
 		"bad boot ID":    {edit: func(n []*v1.Node) { n[0].Status.NodeInfo.BootID = "a b" }, want: "no boot ID"},
 		"read as off":    {edit: func(n []*v1.Node) { n[0].Annotations = map[string]string{AnnotationReadsOff: ""} }, want: "read it as off"},
-		"at the limit":   {edit: func(n []*v1.Node) { notReady(n[1]) }},
-		"not Ready":      {edit: func(n []*v1.Node) { notReady(n[1], n[2]) }, want: tooMany},
-		"overdue":        {overdue: []string{"n1", "n2"}, want: tooMany},
-		"half":           {overdue: []string{"n1", "n2"}, limit: "100%", want: tooMany},
-		"a lower limit":  {overdue: []string{"n1"}, limit: "20%", want: "2 of 6 nodes fail"},
-		"not back":       {edit: func(n []*v1.Node) { n[2].Annotations = map[string]string{AnnotationRecord: "{}"} }, overdue: []string{"n1"}, want: tooMany},
 		"another is off": {edit: func(n []*v1.Node) { taint(n[1]) }, overdue: []string{"n1"}},
 		"another renews": {edit: func(n []*v1.Node) { taint(n[1]) }, want: "n1 was switched off and renews its Lease"},
 
@@ -107,7 +99,6 @@ func TestObstacles(t *testing.T) {
 		"a worker beside a control plane":   {edit: func(n []*v1.Node) { role("control-plane", n[1]); notReady(n[1]) }},
 
 		"up":                         {up: true, overdue: []string{"n1"}, silent: []string{"n1"}},
-		"up, and one too many":       {up: true, overdue: []string{"n1", "n2"}, want: "2 of 6 are failing already"},
 		"up, without a device":       {up: true, edit: func(n []*v1.Node) { n[0].Spec.ProviderID = "" }, want: "no entry"},
 		"up, with a silent device":   {up: true, silent: []string{"n0"}, want: "did not answer"},
 		"down, with a silent device": {silent: []string{"n0"}},
@@ -118,9 +109,6 @@ func TestObstacles(t *testing.T) {
 				condition, tc.overdue = v1.ConditionUnknown, append([]string{"n0"}, tc.overdue...)
 			}
 			cfg := newConfig(t, tc.overdue...)
-			if cfg.MaxFailingNodes = intstr.FromInt(maxFailing); tc.limit != "" {
-				cfg.MaxFailingNodes = intstr.FromString(tc.limit)
-			}
 			c := must(New(cfg))
 			c.stopped.Store(tc.stopped)
 			for _, node := range tc.silent {

@@ -41,7 +41,9 @@ func (c *Controller) mayFence(ctx context.Context, node nodeWithLease, findObsta
 	if !stillFailed && err == nil {
 		klog.FromContext(ctx).V(4).Info("Not calling the power device, because a live read does not confirm the failure", "node", node.Name)
 	}
-	return stillFailed, err
+
+	// The plan applies the limit and the vetoes, and may have changed during a slow call to the device.
+	return stillFailed && c.isWanted(node, c.isReadOff(node.Name)), err
 }
 
 // switchOff switches a machine off, and taints its node. It tries only one method, so that each call follows a check that
@@ -71,8 +73,8 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 		return c.readPower(ctx, node, p)
 	}
 
-	if !c.countOffIfAllowed(node.Node) {
-		klog.FromContext(ctx).V(4).Info("Not switching the machine off, because another has just taken the last place in the limits", "node", node.Name)
+	if !c.offs.Charge(offKey(node.Node), c.maxOffsPerHour(len(c.listNodes())), c.cfg.Clock.Now()) {
+		klog.FromContext(ctx).V(4).Info("Not switching the machine off, because another has just taken the last place of this hour", "node", node.Name)
 		return nil
 	}
 	runner.Signal(c.offCountChanged)

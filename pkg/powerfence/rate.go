@@ -45,7 +45,7 @@ func (c *Controller) saveOffs(ctx context.Context) error {
 }
 
 func (c *Controller) maxOffsPerHour(nodes int) int {
-	return cmp.Or(c.file.Load().maxOffsPerHour, c.limit.OffsPerHour(nodes))
+	return cmp.Or(c.file.Load().maxOffsPerHour, budget.OffsPerHour(c.cfg.MaxFailingNodes, c.cfg.MaxSilentNodes, nodes))
 }
 
 // findRateObstacle returns an obstacle once maxOffsPerHour is reached. That ends a series of power-offs whose cause moves

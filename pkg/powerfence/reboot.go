@@ -166,9 +166,10 @@ func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m method
 	return c.mayFence(ctx, node, c.findObstacle) // the agent may have taken a minute
 }
 
-// listReboots returns the nodes whose machines have run for long enough without their nodes coming back.
+// listReboots returns the first node whose machine has run for long enough without the node coming back, if there is one.
+// The others wait until the Planner has counted its power-off.
 func (c *Controller) listReboots() []string {
-	return slices.DeleteFunc(c.cfg.Reboots(), func(name string) bool {
+	due := slices.DeleteFunc(c.cfg.Reboots(), func(name string) bool {
 		node, err := c.nodes.Get(name)
 		onSince := c.readings.get(c.silenceOf(name)).onSince
 		if err != nil || onSince.IsZero() || c.cfg.Clock.Since(onSince) < bootsWithin {
@@ -177,4 +178,5 @@ func (c *Controller) listReboots() []string {
 		t := c.trust()
 		return !t.file.powerOn || len(t.methodsWith(node, passed)) == 0
 	})
+	return due[:min(1, len(due))]
 }

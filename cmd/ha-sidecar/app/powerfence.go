@@ -54,8 +54,6 @@ func buildPowerFence(d deps, c *controllers) (fence, error) {
 		MaxSilentNodes: d.opts.policy(d.drivers).MaxSilentNodes, Evidence: c.monitor, NoteDestroyed: c.monitor.NoteDestroyed,
 		ReconnectTimeout: d.opts.Failover.ReconnectTimeout,
 		Reboots:          func() []string { return c.decider.Reboots() },
-		IsParked:         func(node string) bool { return c.decider.IsParked(node) },
-		HasFailedEarlier: func(node string) bool { return c.decider.HasFailedEarlier(node) },
 		Client:           d.clients.Work, Informers: d.shared, LeaseInformer: d.leases, Recorder: d.recorder, Subject: d.clusterReference(), Registry: d.registry,
 	})
 	if err != nil {

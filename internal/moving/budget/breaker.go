@@ -14,6 +14,9 @@ const maxPause = time.Hour
 // EarlyTrialAfter is how long pods whose volumes return errors wait for a limit, before one of them is tried.
 const EarlyTrialAfter = 30 * time.Second
 
+// ReturnWithin is how long after the others a healthy node may take to come back from a mass failure.
+const ReturnWithin = time.Minute
+
 // Breaker is the circuit breaker. The zero value is closed.
 type Breaker struct {
 	// Open is also true while it is half-open.
@@ -66,7 +69,7 @@ func (b Breaker) next(now time.Time, cooldown time.Duration, d Domain, underWay 
 	calm := !d.exceedsLimit() && underWay == 0
 	b.Calm = heldSince(b.Calm, now, calm)
 	// A trial finds out whether the storage works. If only a few dead nodes are left, none is needed.
-	if !d.HasLostVolumes && hasLasted(b.Calm, now, min(cooldown, ReturnWithin)) {
+	if len(d.Lost) == 0 && hasLasted(b.Calm, now, min(cooldown, ReturnWithin)) {
 		return Breaker{}
 	}
 
@@ -80,6 +83,16 @@ func (b Breaker) next(now time.Time, cooldown time.Duration, d Domain, underWay 
 
 	over := calm && len(d.Failing) == 0
 	if over || hasLasted(b.Calm, now, cooldown) {
+		return Breaker{}
+	}
+	return b
+}
+
+// withoutTrials is next for a breaker that only the end of the mass failure closes.
+func (b Breaker) withoutTrials(now time.Time, d Domain) Breaker {
+	b.Open = b.Open || d.exceedsLimit()
+	b.Calm = heldSince(b.Calm, now, !d.exceedsLimit())
+	if !b.Open || hasLasted(b.Calm, now, ReturnWithin) {
 		return Breaker{}
 	}
 	return b

@@ -25,7 +25,7 @@ func TestLimit(t *testing.T) {
 
 // losing is a domain in which so many nodes have lost a volume.
 func losing(nodes, limit int) Domain {
-	return Domain{Count: Count{Nodes: 100, Failing: make([]string, nodes)}, Limit: limit, HasLostVolumes: nodes > 0}
+	return Domain{Count: Count{Nodes: 100, Failing: make([]string, nodes)}, Limit: limit, Lost: make([]string, nodes)}
 }
 
 func TestBreakerStates(t *testing.T) {

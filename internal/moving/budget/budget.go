@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -31,8 +32,10 @@ type Limits struct {
 
 // Ledger is what one decision hands to the next. A new leader starts with an empty one, and with the hold-off.
 type Ledger struct {
-	// Breakers has those that are not closed, by driver.
-	Breakers map[string]Breaker
+	// Breakers has those that are not closed.
+	Breakers map[Circuit]Breaker
+	// Machines is the circuit breaker of all nodes, which only a power-off must pass.
+	Machines Breaker
 	Trials   []Trial
 	// Spent are the moves of the last minute, oldest first.
 	Spent []Spending
@@ -42,14 +45,11 @@ type Ledger struct {
 }
 
 func (l Ledger) clone() Ledger {
-	c := Ledger{Breakers: maps.Clone(l.Breakers), Trials: slices.Clone(l.Trials), Spent: slices.Clone(l.Spent), Grants: map[types.UID]Grant{}, Workloads: map[Workload]History{}}
+	c := Ledger{Breakers: maps.Clone(l.Breakers), Machines: l.Machines, Trials: slices.Clone(l.Trials), Spent: slices.Clone(l.Spent), Grants: map[types.UID]Grant{}, Workloads: map[Workload]History{}}
 	maps.Copy(c.Grants, l.Grants)
 	maps.Copy(c.Workloads, l.Workloads)
 	return c
 }
-
-// AllDrivers stands for every driver in Observation.Unconfirmed.
-const AllDrivers = ""
 
 // Observation is the cluster as the limits see it. Its lists are sorted.
 type Observation struct {
@@ -58,34 +58,44 @@ type Observation struct {
 	// Complete is false while the list of nodes may lack some.
 	Complete bool
 
-	// Drivers are those that have a circuit breaker.
+	// Drivers are those whose pods may move.
 	Drivers []string
-	// Nodes counts the nodes that have a driver and are meant to work. Down are those of them that are not Ready.
-	Nodes int
-	Down  []string
+	// Carriers counts the nodes that have one of these drivers. Its failing nodes are those that are not Ready.
+	Carriers Count
+	// Machines counts all nodes. A node fails there as soon as its Lease is overdue.
+	Machines Count
+	// DownSince has when each of those nodes failed. It omits the ones that are failing just now.
+	DownSince map[string]time.Time
+	// Unconfirmed are the nodes whose failures are reported, and may soon count.
+	Unconfirmed []string
 	// Reconnecting are the nodes whose kubelets seem to have lost only the API server of a dead machine.
 	Reconnecting []string
 	// JustReturned is how many nodes have been Ready for less than ReturnWithin.
 	JustReturned int
-	// Silent are the nodes whose kubelet ports do not answer. Excluded are those that have failed earlier, and count
-	// only against the majority of nodes that must work.
-	Silent, Excluded []string
-	// Lost has, by driver, the nodes that are up and have lost a volume. Unconfirmed has those whose failures are
-	// reported, and may soon count.
-	Lost, Unconfirmed map[string][]string
-	// StorageMayBeDown has the drivers that report lost paths on several nodes, while that storage is not known to work on
-	// any other node.
-	StorageMayBeDown sets.Set[string]
-	// Hanging has the drivers with a volume that stalls, that its node does not release, or whose node does not respond.
-	Hanging sets.Set[string]
+	// Paths has an entry for each storage with a volume that is reported to fail.
+	Paths map[move.Storage]Paths
 	// Held are the nodes with the hold's taint.
 	Held []string
 	// Present has the UIDs of the pods and attachments that are still on the failing nodes.
 	Present sets.Set[types.UID]
 
-	DriverOf func(volume.Handle) string
-	StateOf  func(node string) nodestate.State
-	UsersOf  func([]volume.Handle) []User
+	StorageOf func(volume.Handle) move.Storage
+	StateOf   func(node string) nodestate.State
+	UsersOf   func([]volume.Handle) []User
+}
+
+// Paths describes the lost paths to one storage, and those to the driver's other classes that were lost together with them.
+type Paths struct {
+	// Classes are the StorageClasses of all those volumes.
+	Classes []string
+	// Lost are the nodes that are up and have lost a volume. Unconfirmed are those that may soon count.
+	Lost, Unconfirmed []string
+	// Since has when each of those nodes lost its latest volume.
+	Since map[string]time.Time
+	// MayBeDown is true if paths are lost on several nodes, while the storage is not known to work on any other.
+	MayBeDown bool
+	// Hangs is true if a volume stalls, is not released by its node, or is on a node that does not respond.
+	Hangs bool
 }
 
 // Request is a closure that would leave its node.
@@ -114,7 +124,7 @@ type Budget struct {
 func Observe(limits Limits, ledger Ledger, seen Observation) (b *Budget, succeeded []Trial) {
 	b = &Budget{
 		limits: limits, seen: seen, before: ledger, ledger: ledger.clone(), held: sets.New(seen.Held...),
-		begun: sets.New[types.UID](), limit: breakerLimit(limits.MaxFailingNodes, seen.Nodes),
+		begun: sets.New[types.UID](), limit: breakerLimit(limits.MaxFailingNodes, seen.Carriers.Nodes),
 	}
 
 	b.ledger.Spent = slices.DeleteFunc(b.ledger.Spent, func(s Spending) bool { return seen.Now.Sub(s.At) >= rateWindow })
@@ -140,7 +150,7 @@ func (b *Budget) Close() Ledger {
 // Forecaster returns a function that gives the Budget which would follow this closed one if one more node failed.
 func (b *Budget) Forecaster() func(node string, stateOf func(string) nodestate.State) *Budget {
 	// This much is copied for each node, so it omits what decides nothing.
-	live := Ledger{Breakers: b.ledger.Breakers, Trials: b.ledger.Trials, Spent: b.ledger.Spent, Grants: maps.Clone(b.ledger.Grants)}
+	live := Ledger{Breakers: b.ledger.Breakers, Machines: b.ledger.Machines, Trials: b.ledger.Trials, Spent: b.ledger.Spent, Grants: maps.Clone(b.ledger.Grants)}
 	maps.DeleteFunc(live.Grants, func(_ types.UID, g Grant) bool { return !g.Gone.IsZero() && !b.awaitsSuccessor(g) })
 
 	return func(node string, stateOf func(string) nodestate.State) *Budget {
@@ -153,9 +163,8 @@ func (b *Budget) Forecaster() func(node string, stateOf func(string) nodestate.S
 		// Finding them reads all pods, and only a later decision would need them.
 		next.seen.UsersOf = func([]volume.Handle) []User { return nil }
 		next.seen.StateOf = stateOf
-		if !slices.Contains(b.seen.Excluded, node) {
-			next.seen.Down = union(b.seen.Down, []string{node})
-		}
+		next.seen.Carriers = b.seen.Carriers.with(node)
+		next.seen.Machines = b.seen.Machines.with(node)
 
 		next.advanceBreakers()
 		return &next

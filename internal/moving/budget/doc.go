@@ -7,13 +7,14 @@
 //
 //	budget.go    Observe opens the Budget of one decision, and Close returns the Ledger for the next
 //	domain.go    the nodes whose failures count together, their limit, and the majority that must work
+//	waves.go     which failures come together, and for which volumes they count
 //	breaker.go   the states of a circuit breaker
-//	circuits.go  stops the moves of a driver during its mass failure
+//	circuits.go  stops the moves during a mass failure
 //	trials.go    resumes them, a few at a time and the lowest ordinal first
 //	held.go      limits the held nodes
 //	rate.go      limits the pods per minute, and backs off a workload that keeps failing
 //	grants.go    charges a move once, however often it is decided
-//	machines.go  the stricter limit on switching machines off
+//	machines.go  applies the limit to switching machines off
 //	offs.go      limits the power-offs in an hour
 //
 // The methods whose names begin with Check change nothing.

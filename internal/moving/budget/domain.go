@@ -24,8 +24,16 @@ type Count struct {
 	Excluded []string
 }
 
-// Including returns the count in which some of the excluded nodes are failing nodes again.
-func (c Count) Including(selects func(node string) bool) Count {
+// with returns the count in which a node fails too, unless it has failed earlier.
+func (c Count) with(node string) Count {
+	if !slices.Contains(c.Excluded, node) {
+		c.Failing = union(c.Failing, []string{node})
+	}
+	return c
+}
+
+// including returns the count in which some of the excluded nodes are failing nodes again.
+func (c Count) including(selects func(node string) bool) Count {
 	all := c.Excluded
 	c.Excluded = nil
 	var selected []string
@@ -42,12 +50,9 @@ func (c Count) Including(selects func(node string) bool) Count {
 	return c
 }
 
-// Without returns the count in which some of the failing nodes work. Their names are sorted.
-func (c Count) Without(working []string) Count {
-	c.Failing = slices.DeleteFunc(slices.Clone(c.Failing), func(node string) bool {
-		_, found := slices.BinarySearch(working, node)
-		return found
-	})
+// without returns the count in which some of the failing nodes work. Their names are sorted.
+func (c Count) without(working []string) Count {
+	c.Failing = slices.DeleteFunc(slices.Clone(c.Failing), func(node string) bool { return contains(working, node) })
 	return c
 }
 
@@ -61,8 +66,8 @@ func (c Count) lacksMajorityWith(more int) bool {
 type Domain struct {
 	Count
 	Limit, SilentLimit int
-	// HasLostVolumes is true if a node that is up is among the failing ones.
-	HasLostVolumes bool
+	// Lost are the failing nodes that are up, and have lost a volume.
+	Lost []string
 	// StorageIsDown is true if the storage as a whole seems to have failed. That exceeds every limit but NoLimit.
 	StorageIsDown bool
 }
@@ -71,7 +76,7 @@ type Domain struct {
 func newDomain(c Count, maxFailing, maxSilent intstr.IntOrString) Domain {
 	// Otherwise a cause that takes one node after another would never exceed the limit.
 	if c.lacksMajorityWith(0) {
-		c = c.Including(func(string) bool { return true })
+		c = c.including(func(string) bool { return true })
 	}
 	return Domain{Count: c, Limit: nodeLimit(maxFailing, c.Nodes), SilentLimit: nodeLimit(cmp.Or(maxSilent, maxFailing), c.Nodes)}
 }
@@ -83,12 +88,8 @@ func nodeLimit(share intstr.IntOrString, nodes int) int {
 	return max(1, min(allowed, (nodes-1)/2))
 }
 
-// exceedsLimit reports whether too many nodes fail.
-func (d Domain) exceedsLimit() bool { return d.exceedsWith(0) }
-
-// exceedsWith reports whether too many nodes would fail if some more did that are not silent. Together, the two
-// kinds stay within the higher limit.
-func (d Domain) exceedsWith(more int) bool {
+// exceedsLimit reports whether too many nodes fail. Together, silent nodes and others stay within the higher limit.
+func (d Domain) exceedsLimit() bool {
 	if d.Limit == NoLimit {
 		return false
 	}
@@ -96,9 +97,9 @@ func (d Domain) exceedsWith(more int) bool {
 		return true
 	}
 
-	all := len(d.Failing) + more
+	all := len(d.Failing)
 	silent := d.countSilent()
-	return all-silent > d.Limit || silent > d.SilentLimit || all > max(d.Limit, d.SilentLimit) || d.lacksMajorityWith(more)
+	return all-silent > d.Limit || silent > d.SilentLimit || all > max(d.Limit, d.SilentLimit) || d.lacksMajorityWith(0)
 }
 
 func (d Domain) countSilent() (n int) {
@@ -127,7 +128,4 @@ func (d Domain) DescribeFull(maxFailing intstr.IntOrString) string {
 	return fmt.Sprintf("%d of %d are failing already (%s), and that is the limit (--max-failing-nodes=%s)", len(d.Failing), d.Nodes, text.Names(d.Failing), maxFailing.String())
 }
 
-func (d Domain) has(node string) bool {
-	_, found := slices.BinarySearch(d.Failing, node)
-	return found
-}
+func (d Domain) has(node string) bool { return contains(d.Failing, node) }

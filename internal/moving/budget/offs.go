@@ -5,6 +5,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
 // verifiedSuffix marks a second key of a boot, once its machine was verified to be off. The limit counts attempts.
@@ -14,8 +16,8 @@ const verifiedSuffix = ".verified"
 const minOffsPerHour = 3
 
 // OffsPerHour returns the default limit of Offs in a cluster of so many nodes.
-func (m *Machines) OffsPerHour(nodes int) int {
-	return max(minOffsPerHour, nodeLimit(m.MaxFailingNodes, nodes), nodeLimit(m.MaxSilentNodes, nodes))
+func OffsPerHour(maxFailing, maxSilent intstr.IntOrString, nodes int) int {
+	return max(minOffsPerHour, nodeLimit(maxFailing, nodes), nodeLimit(maxSilent, nodes))
 }
 
 // Offs counts the boots that were switched off within an hour, as times in RFC 3339 by a key of the boot. A fence does

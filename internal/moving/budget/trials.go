@@ -92,8 +92,8 @@ func (b *Budget) updateTrials() (succeeded []Trial) {
 		t.Runs = heldSince(t.Runs, now, len(users) > 0 && !slices.ContainsFunc(users, func(u User) bool { return b.isDown(t, u) }))
 
 		if hasLasted(t.Runs, now, TrialMinRunTime) {
-			for _, driver := range b.testedBy(t) {
-				breakers[driver] = breakers[driver].succeeded()
+			for _, circuit := range b.testedBy(t) {
+				breakers[circuit] = breakers[circuit].succeeded()
 			}
 			succeeded = append(succeeded, t)
 			continue
@@ -103,8 +103,8 @@ func (b *Budget) updateTrials() (succeeded []Trial) {
 			t.Over = true
 			// Pods that never left their node prove nothing about the storage.
 			if slices.ContainsFunc(users, func(u User) bool { return u.Pod.Spec.NodeName != t.Node }) {
-				for _, driver := range b.testedBy(t) {
-					breakers[driver] = breakers[driver].failed(now, b.limits.Cooldown)
+				for _, circuit := range b.testedBy(t) {
+					breakers[circuit] = breakers[circuit].failed(now, b.limits.Cooldown)
 				}
 			}
 		}
@@ -123,13 +123,29 @@ func (b *Budget) isTrial(r Request) bool {
 	return slices.ContainsFunc(b.ledger.Trials, func(t Trial) bool { return !t.Over && t.concerns(r) })
 }
 
-// testedBy returns the drivers whose circuit breakers wait for the result of a trial.
-func (b *Budget) testedBy(t Trial) []string {
-	return slices.DeleteFunc(b.driversOf(t.Volumes), func(driver string) bool { return !b.ledger.Breakers[driver].Open })
+// testedBy returns the circuits whose breakers wait for the result of a trial.
+func (b *Budget) testedBy(t Trial) (circuits []Circuit) {
+	for _, storage := range b.storagesOf(t.Volumes) {
+		if circuit := b.ledger.CircuitOf(storage); b.ledger.Breakers[circuit].Open && !slices.Contains(circuits, circuit) {
+			circuits = append(circuits, circuit)
+		}
+	}
+	return circuits
 }
 
-func (b *Budget) trialsUnderWay(driver string) int {
-	return b.countTrials(func(t Trial) bool { return !t.Over && slices.Contains(b.driversOf(t.Volumes), driver) })
+func (b *Budget) trialsUnderWay(circuit Circuit) int {
+	return b.countTrials(func(t Trial) bool { return !t.Over && slices.Contains(b.testedBy(t), circuit) })
+}
+
+// hasRoomForTrial reports whether a half-open breaker allows one more move.
+func (b *Budget) hasRoomForTrial(circuit Circuit) bool {
+	if allowed := b.ledger.Breakers[circuit].Trials; allowed > 1 {
+		return b.trialsUnderWay(circuit) < allowed
+	}
+
+	// If the whole storage is down, a first trial for each of its classes would only stop more pods.
+	isOfDriver := func(storage move.Storage) bool { return storage.Driver == circuit.Driver }
+	return b.countTrials(func(t Trial) bool { return !t.Over && slices.ContainsFunc(b.storagesOf(t.Volumes), isOfDriver) }) == 0
 }
 
 // FailedTrials counts the failed trials of a volume.

@@ -119,6 +119,11 @@ func Earlier(a, b time.Time) time.Time {
 // Latest returns the latest of one or more times.
 func Latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
+// KeepsMachineOn returns the refusal to switch off the machine of a node.
+func KeepsMachineOn(node, why string) Findings {
+	return Findings{{Reason: NoPowerFence, Detail: "the machine of node " + node + " is not switched off: " + why}}
+}
+
 // RefusalError is why a fence is not used, where NoFence would give the wrong remedy.
 type RefusalError Finding
 

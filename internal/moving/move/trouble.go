@@ -16,10 +16,10 @@ import (
 type Troubles struct {
 	// ByNode has a record for each node that has failed or lost a volume. A volume that fails everywhere is under "".
 	ByNode map[string]Trouble
-	// MassFailure is true while more nodes fail than the limits allow.
+	// MassFailure is true while more nodes are down than the limit allows.
 	MassFailure bool
-	// FailingStorage describes, by driver, the lost volumes that keep a circuit breaker open or half-open.
-	FailingStorage map[string]Finding
+	// FailingStorage describes the lost volumes that keep a circuit breaker open or half-open.
+	FailingStorage map[Storage]Finding
 }
 
 // Pending returns the moves of all nodes that have not begun, by node.

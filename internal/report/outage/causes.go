@@ -58,9 +58,9 @@ func (t *Tracker) addCause(o *outage, e explanation, a activity) explanation {
 }
 
 // massFailureOf returns the failure of the storage behind a pod's volume, if there is one.
-func (t *Tracker) massFailureOf(o *outage, byDriver map[string]move.Finding) (move.Finding, bool) {
+func (t *Tracker) massFailureOf(o *outage, failing map[move.Storage]move.Finding) (move.Finding, bool) {
 	for _, pv := range t.ourVolumesOf(o.pod) {
-		if f, fails := byDriver[kube.CSISource(pv).Driver]; fails && !o.workloadAtFault {
+		if f, fails := failing[move.StorageOf(pv)]; fails && !o.workloadAtFault {
 			return f, true
 		}
 	}
@@ -69,24 +69,28 @@ func (t *Tracker) massFailureOf(o *outage, byDriver map[string]move.Finding) (mo
 
 // describeFailingStorage adds to each mass failure whether the driver's csi-attacher is late too. It does so for all
 // pods of the driver alike, so that status still shows them as one entry.
-func (t *Tracker) describeFailingStorage(byDriver map[string]move.Finding, found map[string]outage) map[string]move.Finding {
-	if len(byDriver) == 0 {
+func (t *Tracker) describeFailingStorage(failing map[move.Storage]move.Finding, found map[string]outage) map[move.Storage]move.Finding {
+	if len(failing) == 0 {
 		return nil
 	}
 
-	described := maps.Clone(byDriver)
+	late := sets.New[string]()
 	for _, o := range found {
 		if t.withLateDetach(&o, explanation{}).cause.Reason == "" {
 			continue
 		}
 
 		for _, pv := range t.ourVolumesOf(o.pod) {
-			driver := kube.CSISource(pv).Driver
-			if f, fails := byDriver[driver]; fails {
-				f.Note = "Also, the driver's attacher is late with a detach"
-				f.Remedy += "; if they work, read the log of the driver's attacher, and restart it if it hangs"
-				described[driver] = f
-			}
+			late.Insert(move.StorageOf(pv).Driver)
+		}
+	}
+
+	described := maps.Clone(failing)
+	for storage, f := range failing {
+		if late.Has(storage.Driver) {
+			f.Note = "Also, the driver's attacher is late with a detach"
+			f.Remedy += "; if they work, read the log of the driver's attacher, and restart it if it hangs"
+			described[storage] = f
 		}
 	}
 	return described

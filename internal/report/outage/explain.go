@@ -69,8 +69,8 @@ type activity struct {
 	switchesOff bool
 	// showsLife is true if the node does not report, although its machine answers.
 	showsLife bool
-	// failingStorage describes, by driver, each storage system that fails on many nodes at once.
-	failingStorage map[string]move.Finding
+	// failingStorage describes each storage system that fails on many nodes at once.
+	failingStorage map[move.Storage]move.Finding
 }
 
 func groupBy[T any](items []T, key func(T) string) map[string][]T {

@@ -342,23 +342,18 @@ func (w *world) addBackupJob(node, claim string) {
 	w.machine(node).runs[backupJob] = w.pods[backupJob].UID
 }
 
-// A pod that stays on the node would keep the volume attached there, so the server could start nowhere else.
-func TestJobThatSharesAServersClaimGoesWithThatServer(t *testing.T) {
-	for name, tc := range map[string]struct {
-		fence string
-		fail  func(*machine)
-	}{
-		"a storage fence":   {"detach", isolate},
-		"the network fence": {"network", isolate},
-		"the power fence":   {"power", isolate},
-		"a lost path":       {"detach", (*machine).losePaths},
-	} {
-		t.Run(name, func(t *testing.T) {
-			play(t, withEachFence[tc.fence], func(w *world) {
+// A pod that stays on the node keeps the volume attached there, so the server could start nowhere else.
+func TestServerWaitsForAJobOnItsClaimUnlessTheMachineIsSwitchedOff(t *testing.T) {
+	const evictedByKubernetes = monitorGrace + 5*time.Minute
+	for fence, leavesAfter := range map[string]time.Duration{"detach": evictedByKubernetes, "network": evictedByKubernetes, "power": monitorGrace} {
+		t.Run(fence, func(t *testing.T) {
+			play(t, withEachFence[fence], func(w *world) {
 				w.do(func() { w.addBackupJob("n1", "db-1") })
 				w.run(time.Minute)
 
-				w.each(tc.fail, "n1")
+				w.each(isolate, "n1")
+				w.run(leavesAfter - renewInterval - time.Second)
+				w.wantNothingStopped()
 				w.await("both pods have left, and the server runs", oneMove, func() bool { return w.hasLeft("db-1", "n1") && w.pods[backupJob] == nil })
 			})
 		})

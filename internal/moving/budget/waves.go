@@ -1,0 +1,109 @@
+package budget
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+)
+
+// The limit exists to notice a common cause, so it counts the failures that come together. Those form a wave. An earlier
+// wave that was within the limit is no evidence against a new failure, whatever has stayed on its nodes (ADR 60).
+
+// Together is the longest time between two failures of one wave. It covers the different times that a dead node, a
+// stall and a lost path take to show.
+const Together = 2 * time.Minute
+
+// Circuit names the failures that one circuit breaker judges: the nodes that are down and, if it has a storage's lost
+// paths, those too.
+type Circuit struct {
+	move.Storage
+	HasPaths bool
+}
+
+// machines is the circuit of all nodes, with a driver or without.
+var machines = Circuit{}
+
+// NodesOf returns the circuit that all volumes of a driver share.
+func NodesOf(driver string) Circuit { return Circuit{Storage: move.Storage{Driver: driver}} }
+
+// PathsTo returns the circuit of one storage.
+func PathsTo(storage move.Storage) Circuit { return Circuit{Storage: storage, HasPaths: true} }
+
+func (b *Budget) pathsOf(circuit Circuit) Paths {
+	if !circuit.HasPaths {
+		return Paths{}
+	}
+	return b.seen.Paths[circuit.Storage]
+}
+
+// domainOf returns the failures that count in a circuit, if some more nodes failed too.
+func (b *Budget) domainOf(circuit Circuit, more ...string) Domain {
+	paths := b.pathsOf(circuit)
+	count := b.seen.Carriers
+	if circuit == machines {
+		count = b.seen.Machines
+	}
+	down := count.Failing
+
+	judge := func(failing []string) Domain {
+		count := count
+		count.Failing = union(failing)
+		return b.judge(circuit, count)
+	}
+
+	waves := splitIntoWaves(union(down, paths.Lost, more), func(node string) time.Time {
+		return cmp.Or(b.seen.DownSince[node], paths.Since[node], b.seen.Now)
+	})
+
+	var failing, earlier []string
+	for i, wave := range waves {
+		if isLatest := i == len(waves)-1; isLatest || judge(wave).exceedsLimit() {
+			failing = append(failing, wave...)
+		} else {
+			earlier = append(earlier, wave...)
+		}
+	}
+
+	// A node that has only lost a volume still works. One that is down still counts against the majority.
+	earlier = slices.DeleteFunc(earlier, func(node string) bool { return !contains(down, node) })
+	count.Nodes -= len(earlier)
+	count.Excluded = union(count.Excluded, earlier)
+	return judge(failing)
+}
+
+// judge applies the limits of a circuit to a count.
+func (b *Budget) judge(circuit Circuit, count Count) Domain {
+	paths := b.pathsOf(circuit)
+	d := newDomain(count, b.limits.MaxFailingNodes, b.limits.MaxSilentNodes)
+	d.Lost = slices.DeleteFunc(slices.Clone(paths.Lost), func(node string) bool { return !d.has(node) })
+	d.StorageIsDown = len(d.Lost) > 1 && paths.MayBeDown
+
+	// The user can switch off the limit on moves, but never the one on power-offs.
+	if b.limit == NoLimit && circuit != machines {
+		d.Limit = NoLimit
+	}
+	return d
+}
+
+// splitIntoWaves groups nodes by when they failed, the earliest first.
+func splitIntoWaves(nodes []string, failedAt func(node string) time.Time) (waves [][]string) {
+	nodes = slices.SortedStableFunc(slices.Values(nodes), func(a, b string) int { return failedAt(a).Compare(failedAt(b)) })
+	for i, node := range nodes {
+		if i == 0 || failedAt(node).Sub(failedAt(nodes[i-1])) > Together {
+			waves = append(waves, nil)
+		}
+		waves[len(waves)-1] = append(waves[len(waves)-1], node)
+	}
+	return waves
+}
+
+func union(lists ...[]string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
+}
+
+func contains(sorted []string, name string) bool {
+	_, found := slices.BinarySearch(sorted, name)
+	return found
+}
