@@ -18,6 +18,10 @@ import (
 // otherBackend begins the message of a condition that may be about another volume's backend.
 const otherBackend = "the node cannot reach one of the driver's backends, which may not be that of this volume"
 
+// podFailsWithin is how long a pod may stay Ready without its backend: its I/O hangs for two minutes or so, and then its
+// probes take their time. A pod that has worked for longer uses another backend.
+const podFailsWithin = 5 * time.Minute
+
 func markAsOfOtherBackend(c volume.Condition) volume.Condition {
 	c.Kind = volume.Degraded
 	c.Message = strings.TrimSuffix(otherBackend+": "+c.Message, ": ")
@@ -46,7 +50,7 @@ func (m *Monitor) backendLosses(key volume.Key) (losses []time.Time) {
 	return losses
 }
 
-// failsWithItsBackend reports whether a volume's pod has stopped being Ready since its node has lost a backend.
+// failsWithItsBackend reports whether a volume's pod stopped being Ready at about the time when its node lost a backend.
 func (m *Monitor) failsWithItsBackend(key volume.Key) bool {
 	losses := m.backendLosses(key)
 	if len(losses) == 0 {
@@ -66,7 +70,8 @@ func (m *Monitor) failsWithItsBackend(key volume.Key) bool {
 			// A pod that has mounted the volume after the report has reached its backend.
 			isNewer := pod.CreationTimestamp.After(lostAt)
 			wasUnreadyBefore := lostAt.Sub(move.ReadyChangedAt(pod)) > kubeletProbesWithin
-			if !move.IsReady(pod) && !isNewer && !wasUnreadyBefore {
+			hasOutlivedReport := move.ReadyChangedAt(pod).Sub(lostAt) > podFailsWithin
+			if !move.IsReady(pod) && !isNewer && !wasUnreadyBefore && !hasOutlivedReport {
 				return true
 			}
 		}
