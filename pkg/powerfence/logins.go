@@ -133,6 +133,8 @@ func (all *logins) noteAnswer(l *login, began time.Time, refused bool, err error
 
 	now := all.clock.Now()
 	switch {
+	case refused && began.Before(l.refusedAt):
+		// Calls that were under way together have met the same refusal, which shows no more than one does.
 	case refused:
 		l.refusals++
 		l.refusedAt = now
