@@ -17,10 +17,10 @@ import (
 // After a blackout one machine may boot minutes later than the others, and no leader has seen it start (ADR 63).
 
 // bootWitnesses is how many of the working nodes stand for all.
-const bootWitnesses = 3
+const bootWitnesses = 4
 
-// readEndOfBlackout returns when most working nodes have booted, if they did so recently and after a failed node's last
-// renewal. Otherwise it returns zero.
+// readEndOfBlackout returns when at least half of the working nodes have booted, if they did so recently and after a
+// failed node's last renewal. Otherwise it returns zero.
 func (c *Controller) readEndOfBlackout(ctx context.Context, failed nodeWithLease) (time.Time, error) {
 	working := slices.DeleteFunc(c.listNodes(), func(node *v1.Node) bool { return !c.isUp(node) })
 	witnesses := min(bootWitnesses, len(working))
@@ -36,7 +36,9 @@ func (c *Controller) readEndOfBlackout(ctx context.Context, failed nodeWithLease
 			boots = append(boots, at)
 		}
 	}
-	if 2*len(boots) <= witnesses {
+
+	// The other half may have a UPS.
+	if len(boots) == 0 || 2*len(boots) < witnesses {
 		return time.Time{}, nil
 	}
 
