@@ -191,9 +191,14 @@ func (l *Leases) earlyEvidenceOf(name string, now time.Time) earlyEvidence {
 		return machineGone
 	}
 
+	// Behind a firewall, a kubelet that restarts looks like a machine that is gone.
+	if l.isFiltered(name) {
+		return noEvidence
+	}
+
 	// One of two nodes is no majority, so the other never counts as silent.
 	lacksWitnesses := len(l.seen) <= 2 && !p.answers()
-	probeIsUseless := p.probedAt.IsZero() || l.isFiltered(name) || lacksWitnesses
+	probeIsUseless := p.probedAt.IsZero() || lacksWitnesses
 	if probeIsUseless && !l.cfg.RequireSilence {
 		return leaseAlone
 	}

@@ -54,8 +54,8 @@ type Config struct {
 	ReconnectTimeout time.Duration
 	// FailedByLease lets a node whose port is silent fail before its Ready condition is Unknown.
 	FailedByLease bool
-	// RequireSilence restricts FailedByLease to silent ports. Without it, a late Lease also suffices for a node whose
-	// port cannot be probed, such as one behind a firewall.
+	// RequireSilence restricts FailedByLease to silent ports. Without it, a late Lease also suffices for a node that is
+	// not probed, or that is one of two.
 	RequireSilence bool
 	Nodes          corelisters.NodeLister
 }
