@@ -122,7 +122,7 @@ func (t *tracker) verify(result checkResult, now time.Time) {
 			obs.waiting = ""
 			obs.failures = 0
 			obs.since = now
-			t.scheduleCheck(key, obs, now.Add(t.rules.confirmAfter))
+			t.scheduleCheck(key, obs, now.Add(t.confirmAfter(key)))
 		}
 
 		if before != obs.waiting || obs.confirmed() {

@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
@@ -158,6 +159,9 @@ func New(cfg Config) (*Monitor, error) {
 
 	m.tracker.inUse = m.inUse
 	m.tracker.isCutOff = m.isCutOff
+	m.tracker.repairsWithin = func(handle volume.Handle) time.Duration {
+		return catalog.DriverNamed(cfg.Drivers.DriverOf(handle)).RepairsWithin
+	}
 	m.eventReporter = &eventReporter{notReady: m.nodeNotReady}
 
 	for _, informer := range m.informers() {

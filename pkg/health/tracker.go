@@ -38,7 +38,9 @@ type tracker struct {
 	inUse func(volume.Key) bool
 	// isCutOff reports whether a fence keeps a node from its storage.
 	isCutOff func(node string) bool
-	timers   timers
+	// repairsWithin is how long a volume's storage may take to repair it by itself, or zero.
+	repairsWithin func(volume.Handle) time.Duration
+	timers        timers
 
 	// published has the adverse statuses as of the last call of transitions. dirty has the keys that may
 	// have changed since.
@@ -52,17 +54,18 @@ type tracker struct {
 
 func newTracker(r rules) *tracker {
 	return &tracker{
-		rules:        r,
-		entries:      map[volume.Key]*entry{},
-		byOrigin:     map[origin]sets.Set[volume.Key]{},
-		byNode:       map[string]sets.Set[volume.Key]{},
-		attached:     sets.Set[volume.Key]{},
-		inUse:        func(volume.Key) bool { return false },
-		isCutOff:     func(string) bool { return false },
-		published:    map[volume.Key]Status{},
-		dirty:        sets.Set[volume.Key]{},
-		onFailedNode: sets.Set[volume.Key]{},
-		dirtyClaims:  sets.Set[volume.Handle]{},
+		rules:         r,
+		entries:       map[volume.Key]*entry{},
+		byOrigin:      map[origin]sets.Set[volume.Key]{},
+		byNode:        map[string]sets.Set[volume.Key]{},
+		attached:      sets.Set[volume.Key]{},
+		inUse:         func(volume.Key) bool { return false },
+		isCutOff:      func(string) bool { return false },
+		repairsWithin: func(volume.Handle) time.Duration { return 0 },
+		published:     map[volume.Key]Status{},
+		dirty:         sets.Set[volume.Key]{},
+		onFailedNode:  sets.Set[volume.Key]{},
+		dirtyClaims:   sets.Set[volume.Handle]{},
 	}
 }
 
@@ -211,9 +214,14 @@ func (t *tracker) observeStored(o origin, r volume.Reading) {
 	case state == volume.StateHealthy:
 		t.clear(r.Key, o.source)
 	case o.source != volume.SourceNode: // syncNode schedules its own checks
-		t.scheduleCheck(r.Key, obs, r.Started.Add(max(t.rules.confirmAfter, r.Spread)))
+		t.scheduleCheck(r.Key, obs, r.Started.Add(max(t.confirmAfter(r.Key), r.Spread)))
 	}
 	t.markDirty(r.Key)
+}
+
+// confirmAfter is how long a stored report must last. Storage that repairs a volume by itself goes first.
+func (t *tracker) confirmAfter(key volume.Key) time.Duration {
+	return max(t.rules.confirmAfter, t.repairsWithin(key.Handle))
 }
 
 // isTransient is true for a volume that is only stuck, and for a failure that begins behind a fence.

@@ -12,6 +12,7 @@ package catalog
 import (
 	"slices"
 	"strings"
+	"time"
 )
 
 // Fence is what a driver's source suggests.
@@ -57,6 +58,9 @@ type Driver struct {
 	TurnOn string
 	// Loses says which acknowledged writes a move can lose after a partition. The power fence then spares a silent machine.
 	Loses string
+	// RepairsWithin is how long the storage may take to repair a volume that fails on a working node. A move that began
+	// sooner would be slower than that repair.
+	RepairsWithin time.Duration
 	// Run says what of the storage has run. Without it, only sources and manuals were read.
 	Run string
 }
@@ -119,10 +123,11 @@ var Drivers = []Driver{
 		Unpublish: "waits for the cloud's detach",
 	},
 	{
-		Title: "Longhorn", Names: []string{"longhorn"}, Fence: NoFence, OnNodes: true, OwnFailover: "Longhorn's node-down-pod-deletion-policy", Run: "its engine",
-		Unpublish: "reports a detach while the engine on an unreachable node still takes writes",
-		Loses:     "the writes that a cut-off node has acknowledged from its own replica",
-		TurnOn:    "set node-down-pod-deletion-policy to delete-both-statefulset-and-deployment-pod (docs/setup/longhorn.md)",
+		Title: "Longhorn", Names: []string{"longhorn"}, Fence: NoFence, OnNodes: true, OwnFailover: "Longhorn's node-down-pod-deletion-policy", Run: "Longhorn",
+		RepairsWithin: 45 * time.Second,
+		Unpublish:     "reports a detach while the engine on an unreachable node still takes writes",
+		Loses:         "the writes that a cut-off node has acknowledged from its own replica",
+		TurnOn:        "set node-down-pod-deletion-policy to delete-both-statefulset-and-deployment-pod (docs/setup/longhorn.md)",
 	},
 	{
 		Title: "LINSTOR", Names: []string{"linstor"}, Fence: NoFence, OnNodes: true, OwnFailover: "the HA controller of Piraeus",
