@@ -6,9 +6,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -23,12 +21,8 @@ const (
 	// An eviction takes up to evictionRequests, or failingRequests if all five tries to delete are denied.
 	evictionRequests = 5
 	failingRequests  = 11
-	// evictionLag allows for the caches and the clock of kube-controller-manager.
-	evictionLag = 3 * time.Second
 	// deletionTimeout covers two periods of the garbage collector, or four tries at a webhook that hangs.
 	deletionTimeout = 45 * time.Second
-
-	taintEvictionReason = "DeletionByTaintManager"
 )
 
 // WithAPIAvailability sets the function that returns how long the API server has been up, or zero during an outage.
@@ -53,7 +47,7 @@ type deletionsByName struct {
 
 // wait returns how long pod must keep its name, unless it changes.
 func (d deletionsByName) wait(pod *v1.Pod) time.Duration {
-	if !mayShareName(pod) {
+	if !move.MayShareName(pod) {
 		return 0
 	}
 	return max(d.waitForEviction(pod), d.waitForCollector(pod), 0)
@@ -67,7 +61,7 @@ func (d deletionsByName) untilTimeout(start time.Time) time.Duration {
 
 func (d deletionsByName) waitForEviction(pod *v1.Pod) time.Duration {
 	starts := slices.DeleteFunc(d.taints.evictionStarts(pod), func(start time.Time) bool {
-		return start.Sub(d.now) > evictionLag || d.untilTimeout(start) <= 0
+		return start.Sub(d.now) > move.EvictionLag || d.untilTimeout(start) <= 0
 	})
 
 	if len(starts) == 0 {
@@ -80,11 +74,11 @@ func (d deletionsByName) waitForEviction(pod *v1.Pod) time.Duration {
 	case pod.DeletionTimestamp == nil:
 		// Kubernetes has yet to delete the pod. If the name were free by then, it would delete the successor.
 		return untilTimeout
-	case len(starts) == 1 && wasEvictedSince(pod, last):
+	case len(starts) == 1 && move.WasEvictedSince(pod, last):
 		return 0
 	}
 	// The eviction of a terminating pod leaves no trace, so it gets the time that its requests take.
-	end := move.Latest(last, deletionTime(pod), d.apiSince).Add(evictionLag + evictionRequests*d.backlog)
+	end := move.Latest(last, move.DeletionTime(pod), d.apiSince).Add(move.EvictionLag + evictionRequests*d.backlog)
 	return min(end.Sub(d.now), untilTimeout)
 }
 
@@ -95,29 +89,6 @@ func (d deletionsByName) waitForCollector(pod *v1.Pod) time.Duration {
 		return 0
 	}
 	return d.untilTimeout(d.since)
-}
-
-// mayShareName is false for the pods of owners that are known to give each pod a new name.
-func mayShareName(pod *v1.Pod) bool {
-	owner := metav1.GetControllerOfNoCopy(pod)
-	return owner == nil || !slices.Contains([]string{"apps/v1/ReplicaSet", "batch/v1/Job"}, owner.APIVersion+"/"+owner.Kind)
-}
-
-// deletionTime returns when a terminating pod was first deleted.
-func deletionTime(pod *v1.Pod) time.Time {
-	return pod.DeletionTimestamp.Add(-time.Duration(ptr.Deref(pod.DeletionGracePeriodSeconds, 0)) * time.Second)
-}
-
-// wasEvictedSince reports whether the eviction that began at start is what made pod terminate.
-func wasEvictedSince(pod *v1.Pod, start time.Time) bool {
-	deleted := deletionTime(pod)
-	if start.Sub(deleted) > evictionLag {
-		return false
-	}
-	return slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
-		byTaint := c.Type == v1.DisruptionTarget && c.Reason == taintEvictionReason
-		return byTaint && !deleted.Before(c.LastTransitionTime.Time)
-	})
 }
 
 // isCollected reports whether the garbage collector deletes pods of a node, which is nil if it does not exist.

@@ -62,7 +62,7 @@ func (hac *HAController) removePods(ctx context.Context, l *live, op *operation)
 
 // removePod marks a pod Failed and deletes it.
 func (hac *HAController) removePod(ctx context.Context, l *live, op *operation, pod *v1.Pod, note string) (deleted bool, err error) {
-	if isCollected(l.node) && mayShareName(pod) {
+	if isCollected(l.node) && move.MayShareName(pod) {
 		// The garbage collector would delete a Failed pod by name. The version proves that it has not marked this one.
 		return hac.forceDelete(ctx, pod, &pod.ResourceVersion, note)
 	}

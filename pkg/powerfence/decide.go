@@ -13,6 +13,7 @@ const (
 	stepStayOff   step = "stay off"  // report why the machine is not switched on
 	stepOn        step = "on"        // switch it on
 	stepDelete    step = "delete"    // delete the pods that Kubernetes has left
+	stepFinish    step = "finish"    // delete by force the pods that the taint has made terminate
 	stepRestart   step = "restart"   // switch it on again if it reads off
 	stepUntaint   step = "untaint"   // remove the taint, but keep the record, since an "off" may still take effect
 	stepAbandon   step = "abandon"   // end the fence of a node that runs
@@ -52,6 +53,8 @@ type view struct {
 	emptying bool
 	// evictionOverdue is true if Kubernetes has given up removing a pod.
 	evictionOverdue bool
+	// hasTerminating is true if a pod that the taint has made terminate can be deleted by force at once.
+	hasTerminating bool
 	// startCheckDue is true if the machine was switched on long enough ago to read on.
 	startCheckDue bool
 	// destroyed is true if the machine can never run again.
@@ -106,6 +109,8 @@ func decideReturn(v view) step {
 		return stepRestart
 	case v.phase != phaseOn && v.evictionOverdue && v.mayEmpty():
 		return stepDelete
+	case v.phase == phaseOff && v.hasTerminating:
+		return stepFinish
 	case v.phase == phaseOn, v.uncertain, v.emptying:
 		// A late "off" would undo the start, and a new boot could start a pod that is still bound to the node.
 		return stepWait

@@ -118,14 +118,45 @@ func (c *Controller) isEvictionOverdue(node *v1.Node, p *progress) bool {
 	return c.cfg.Clock.Since(p.taintedSince) >= timeout
 }
 
-// deleteEvicted deletes by force the pods that Kubernetes has left on a machine that is off. It has little time, because
-// the Node was read only before it, and a user may start the machine.
+// listTerminating returns the pods that our taint has made terminate, and that can be deleted by force at once. Kubernetes
+// does that only once the Node is not Ready, and storage such as Longhorn takes the node's volumes over no sooner.
+func (c *Controller) listTerminating(node *v1.Node, p *progress) []*v1.Pod {
+	taint := findTaintAfterOff(node)
+	_, paused := kube.Paused(node)
+	if taint == nil || taint.TimeAdded == nil || paused || p.deletionTried {
+		return nil
+	}
+
+	// Once the Node is not Ready, a further taint and the garbage collector each delete by name again.
+	isOnlyDeletion := reportsReady(node) && !slices.ContainsFunc(node.Spec.Taints, func(other v1.Taint) bool {
+		return other.Effect == v1.TaintEffectNoExecute && !other.MatchTaint(taint)
+	})
+
+	// The pods with claims leave by their moves, which hold the node first.
+	return slices.DeleteFunc(c.listEvicted(node, p), func(pod *v1.Pod) bool {
+		if pod.DeletionTimestamp == nil || hasClaim(pod) {
+			return true
+		}
+		isNameFree := isOnlyDeletion && move.WasEvictedSince(pod, taint.TimeAdded.Time)
+		return move.MayShareName(pod) && !isNameFree
+	})
+}
+
+// deleteEvicted deletes the pods that Kubernetes has left on a machine that is off.
 func (c *Controller) deleteEvicted(ctx context.Context, node *v1.Node, p *progress) error {
+	err := c.deleteByForce(ctx, c.listEvicted(node, p), c.reportDeletion)
+	p.deletionTried = true
+	return err
+}
+
+// deleteByForce deletes pods of a machine that is off, and calls report for each. It has little time, because the Node was
+// read only before it, and a user may start the machine.
+func (c *Controller) deleteByForce(ctx context.Context, pods []*v1.Pod, report func(context.Context, *v1.Pod)) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	var errs []error
-	for _, pod := range c.listEvicted(node, p) {
+	for _, pod := range pods {
 		if !c.cfg.IsLeader() {
 			return kube.ErrNotLeader
 		}
@@ -134,12 +165,10 @@ func (c *Controller) deleteEvicted(ctx context.Context, node *v1.Node, p *progre
 		err := c.cfg.Client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, options)
 		switch {
 		case err == nil:
-			c.reportDeletion(ctx, pod)
+			report(ctx, pod)
 		case !apierrors.IsNotFound(err) && !apierrors.IsConflict(err):
 			errs = append(errs, fmt.Errorf("deleting pod %s: %w", move.PodName(pod), err))
 		}
 	}
-
-	p.deletionTried = true
 	return errors.Join(errs...)
 }

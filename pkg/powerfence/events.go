@@ -78,6 +78,11 @@ func (c *Controller) reportDeletion(ctx context.Context, pod *v1.Pod) {
 	c.report(ctx, pod.Spec.NodeName, v1.EventTypeWarning, EventPodDeleted, "Deleted a pod that Kubernetes has not removed from the machine that is off")
 }
 
+// logDeletion records no event, because Kubernetes has one for the pod's eviction already.
+func logDeletion(ctx context.Context, pod *v1.Pod) {
+	klog.FromContext(ctx).Info("Deleted a terminating pod of a machine that is off", "node", pod.Spec.NodeName, "pod", klog.KObj(pod))
+}
+
 // warnOnce reports a state that lasts, without repeating the event at each tick.
 func (c *Controller) warnOnce(ctx context.Context, node, reason, message string) {
 	if c.reported.Due(eventKey{node, reason}, message, c.cfg.Clock.Now()) {

@@ -136,6 +136,8 @@ func (c *Controller) runStep(ctx context.Context, name string, p *progress) erro
 		return c.switchOn(ctx, node.Node, p)
 	case stepDelete:
 		return c.deleteEvicted(ctx, node.Node, p)
+	case stepFinish:
+		return c.deleteByForce(ctx, c.listTerminating(node.Node, p), logDeletion)
 	case stepRestart:
 		return c.retryStart(ctx, node.Node, p)
 	case stepUntaint:
@@ -195,6 +197,7 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 	v.taintRemoved = isTaintRemovedWhileReady(node)
 	v.awaitsStart = awaitsStart(node.Node)
 	v.evictionOverdue = c.isEvictionOverdue(node.Node, p)
+	v.hasTerminating = len(c.listTerminating(node.Node, p)) > 0
 	v.startCheckDue = now.Sub(p.startCheckedAt) >= startCheckInterval
 
 	// The rest finds out whether the boot that was switched off still runs.
