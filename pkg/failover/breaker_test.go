@@ -37,6 +37,40 @@ func TestWhichNodesCountAsFailing(t *testing.T) {
 	}
 }
 
+// One of nine nodes may fail. n0 has just failed, and each failed node still has a pod.
+func TestWhichFailuresCountTogether(t *testing.T) {
+	for name, tc := range map[string]struct {
+		down, lost map[string]string
+		want       []string
+	}{
+		"two minutes apart":            {down: map[string]string{"n1": "2m"}, want: []string{"n0", "n1"}},
+		"a little more":                {down: map[string]string{"n1": "2m1s"}, want: []string{"n0"}},
+		"one after another":            {down: map[string]string{"n1": "100s", "n2": "200s"}, want: []string{"n0", "n1", "n2"}},
+		"each by itself":               {down: map[string]string{"n1": "3m", "n2": "1h"}, want: []string{"n0"}},
+		"an earlier mass failure":      {down: map[string]string{"n1": "1h", "n2": "1h"}, want: []string{"n0", "n1", "n2"}},
+		"no majority is left":          {down: map[string]string{"n1": "1h", "n2": "2h", "n3": "3h", "n4": "4h"}, want: []string{"n0", "n1", "n2", "n3", "n4"}},
+		"a path that was just lost":    {lost: map[string]string{"n1": "1m"}, want: []string{"n0", "n1"}},
+		"paths that were lost earlier": {lost: map[string]string{"n1": "1h", "n2": "2h", "n3": "3h", "n4": "4h"}, want: []string{"n0"}},
+	} {
+		w := newWorld()
+		for i := range 9 {
+			w.add(fmt.Sprintf("node n%d", i), fmt.Sprintf("volume n%d", i), fmt.Sprintf("attached n%d n%[1]d", i), fmt.Sprintf("pod p%d on=n%[1]d uses=n%[1]d", i))
+		}
+		w.add("node n0 not-ready age=0s", "verdict n0 n0 source=node")
+		for node, age := range tc.down {
+			w.add("node "+node+" not-ready age="+age, "verdict "+node+" "+node+" source=node")
+		}
+		for node, age := range tc.lost {
+			w.add("verdict " + node + " " + node + " age=" + age)
+		}
+
+		brake := w.decide().Brake
+		if !slices.Equal(brake.Failing, tc.want) || brake.Open != (len(tc.want) > 1) {
+			t.Errorf("%s: %v count and the breaker is %s, want %v", name, brake.Failing, brake.State, tc.want)
+		}
+	}
+}
+
 // An outage of the array or its API makes every volume inaccessible. Nothing moves while the breaker
 // is open, and it closes after the outage.
 func TestAllVolumesAbnormalAtOnce(t *testing.T) {

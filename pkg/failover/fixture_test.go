@@ -220,6 +220,9 @@ func (w *world) addNode(args lineArgs) {
 		args = append(args, "held")
 	}
 	node.Status.Conditions = []v1.NodeCondition{{Type: v1.NodeReady, Status: ready}}
+	if age, err := time.ParseDuration(args.value("age", "")); err == nil {
+		node.Status.Conditions[0].LastTransitionTime = metav1.NewTime(w.now.Add(-age))
+	}
 	if !args.flag("without-address") {
 		node.Status.Addresses = []v1.NodeAddress{{Type: v1.NodeInternalIP, Address: "10.0.0.1"}}
 	}

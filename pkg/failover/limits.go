@@ -23,7 +23,7 @@ func observe(c *clusterView) budget.Observation {
 	machines := countMachines(c)
 	seen := budget.Observation{
 		Now: c.now, Started: c.Started, Complete: c.Synced, Drivers: c.driverNames(),
-		Carriers: carriers, Machines: machines, DownSince: findDownSince(c, slices.Concat(carriers.Failing, machines.Failing)),
+		Carriers: carriers, Machines: machines, DownSince: findDownSince(c, slices.Concat(carriers.Failing, machines.Failing, machines.Excluded)),
 		Unconfirmed: findUnconfirmedNodes(c), Reconnecting: c.Evidence.Reconnecting, JustReturned: countJustReturned(c),
 		Paths: findLostPaths(c, sets.New(carriers.Failing...)), Present: findPresent(c),
 		StorageOf: c.storageOf, StateOf: c.stateForLimits, UsersOf: userFinder(c),

@@ -33,6 +33,8 @@ type plan struct {
 	// domain has the nodes that the circuit breaker counts, and those that fail among them.
 	domain budget.Domain
 
+	// overdue are the nodes whose Leases had expired.
+	overdue []string
 	// massFailure is true while more nodes are down than the limit allows.
 	massFailure bool
 	// failingStorage has why a storage as a whole seems to be down.
@@ -104,7 +106,7 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	maps.Copy(p.mountTries, s.Memory.MountTries)
 	p.cleared.Insert(findCleared(c, succeeded)...).Insert(releaseForPendingPods(p.situation)...)
 
-	result := plan{nodes: p.nodes, domain: b.Domain(), massFailure: b.IsMassFailure(), failingStorage: b.FailingStorage()}
+	result := plan{nodes: p.nodes, overdue: s.Overdue, domain: b.Domain(), massFailure: b.IsMassFailure(), failingStorage: b.FailingStorage()}
 	for _, key := range p.inOrder(slices.Collect(maps.Keys(c.verdicts))) {
 		if vol, unhealthy := p.planVolume(c.verdicts[key]); unhealthy {
 			result.volumes = append(result.volumes, vol)

@@ -179,6 +179,22 @@ func TestPodsAreSentOnlyOnceTheMachineIsOff(t *testing.T) {
 	})
 }
 
+func TestOrderToSwitchOffWaitsForThePlanOfALeaseThatHasExpired(t *testing.T) {
+	w := hung()
+	run(t, w, func(t *testing.T, r *rig) {
+		r.health.set(w.listVerdicts()...)
+		r.wantPower(true, "n1")
+
+		// No signal follows, as if the next plan took long.
+		r.health.mu.Lock()
+		r.health.overdue = []string{"n2"}
+		r.health.mu.Unlock()
+		if off := r.c.PowerOffs(); len(off) > 0 {
+			t.Errorf("switches off %v by a plan that has not counted n2", off)
+		}
+	})
+}
+
 func TestControllerAsksForAPowerOffOnlyIfItEnforcesOne(t *testing.T) {
 	for name, tc := range map[string]struct {
 		world *world

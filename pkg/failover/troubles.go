@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -168,6 +169,14 @@ func (c *Controller) InMaintenance() []string { return c.nodesWithOrder(move.Rea
 func (c *Controller) Reboots() []string { return c.nodesWithOrder(move.RebootMachine) }
 
 func (c *Controller) nodesWithOrder(order move.MachineOrder) []string {
-	byNode := c.Troubles().ByNode
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(byNode)), func(node string) bool { return byNode[node].Machine != order })
+	last := c.current()
+	byNode := last.troubles.ByNode
+	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(byNode)), func(node string) bool { return byNode[node].Machine != order })
+
+	// A Lease that has expired since the plan may be part of a mass failure, so no machine is switched before the next plan.
+	switches := order != move.ReadMachine && len(nodes) > 0
+	if switches && c.cfg.Leases != nil && !sets.New(last.plan.overdue...).HasAll(c.cfg.Leases.Overdue()...) {
+		return nil
+	}
+	return nodes
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -83,6 +84,66 @@ func TestPreviewSaysThatAnOptOutCouldNotBeRead(t *testing.T) {
 			out, err := confirm(t, api, "n1\n", true)
 			if err != nil || !strings.Contains(out, `could not be checked for an opt-out: "`+resource) {
 				t.Errorf("%s: %v\n%s", resource, err, out)
+			}
+		})
+	}
+}
+
+func TestConfirmationThatLosesDataIsRefusedUntilThePrecautionIsTaken(t *testing.T) {
+	retain := func(api *fakeapi.Server) {
+		fakeapi.Edit(api, "", "pv", func(pv *v1.PersistentVolume) {
+			pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain
+		})
+	}
+	terminating := func(meta *metav1.ObjectMeta) {
+		meta.DeletionTimestamp = new(metav1.Now())
+		meta.Finalizers = []string{"kubernetes.io/protection"}
+	}
+	editPods := func(api *fakeapi.Server, edit func(*v1.Pod)) {
+		fakeapi.Edit(api, "shop", "a", edit)
+		fakeapi.Edit(api, "shop", "b", edit)
+	}
+	setOf := func(replicas int32) *appsv1.StatefulSet {
+		return &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db"}, Spec: appsv1.StatefulSetSpec{Replicas: &replicas}}
+	}
+
+	for name, c := range map[string]struct {
+		mode             v1.PersistentVolumeAccessMode
+		risk, precaution func(*fakeapi.Server)
+		want             string
+	}{
+		"a terminating claim": {v1.ReadWriteOnce, func(api *fakeapi.Server) {
+			fakeapi.Edit(api, "shop", "data", func(claim *v1.PersistentVolumeClaim) { terminating(&claim.ObjectMeta) })
+		}, retain, "PersistentVolume pv to Retain"},
+		"a terminating volume": {v1.ReadWriteOnce, func(api *fakeapi.Server) {
+			fakeapi.Edit(api, "", "pv", func(pv *v1.PersistentVolume) { terminating(&pv.ObjectMeta) })
+		}, retain, "PersistentVolume pv to Retain"},
+		"a disk that a Deployment shares": {v1.ReadWriteMany, func(*fakeapi.Server) {}, func(api *fakeapi.Server) {
+			editPods(api, func(pod *v1.Pod) { terminating(&pod.ObjectMeta) })
+		}, "PersistentVolume pv to zero"},
+		"a disk that a StatefulSet shares": {v1.ReadWriteMany, func(api *fakeapi.Server) {
+			api.Add(setOf(2))
+			editPods(api, func(pod *v1.Pod) {
+				pod.OwnerReferences = []metav1.OwnerReference{{Kind: "StatefulSet", Name: "db", Controller: new(true)}}
+			})
+		}, func(api *fakeapi.Server) {
+			fakeapi.Edit(api, "shop", "db", func(set *appsv1.StatefulSet) { set.Spec = setOf(0).Spec })
+		}, "PersistentVolume pv to zero"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			api := withTwoPodsOnADisk(c.mode, true, nil)
+			isTainted := func() bool {
+				return len(fakeapi.Get[v1.Node](api, "", "n1").Spec.Taints) > len(fakeapi.Get[v1.Node](silentNode(), "", "n1").Spec.Taints)
+			}
+
+			c.risk(api)
+			if out, err := confirm(t, api, "n1\n", false); err == nil || !strings.Contains(err.Error(), c.want) || isTainted() {
+				t.Errorf("%s: %v, tainted %v\n%s", name, err, isTainted(), out)
+			}
+
+			c.precaution(api)
+			if out, err := confirm(t, api, "n1\n", false); err != nil || !isTainted() {
+				t.Errorf("%s, after the precaution: %v\n%s", name, err, out)
 			}
 		})
 	}

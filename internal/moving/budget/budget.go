@@ -64,7 +64,7 @@ type Observation struct {
 	Carriers Count
 	// Machines counts all nodes. A node fails there as soon as its Lease is overdue.
 	Machines Count
-	// DownSince has when each of those nodes failed. It omits the ones that are failing just now.
+	// DownSince has when each of those failing or excluded nodes failed. It omits the ones that are failing just now.
 	DownSince map[string]time.Time
 	// Unconfirmed are the nodes whose failures are reported, and may soon count.
 	Unconfirmed []string

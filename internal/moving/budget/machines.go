@@ -34,7 +34,13 @@ func (b *Budget) CheckMachines(r Request) move.Findings {
 // CheckSeries keeps a cause that no reboot cures, such as expiring certificates, from taking one machine after another.
 // It counts each machine that is not back from a power-off as failing, however long ago that was.
 func (b *Budget) CheckSeries(r Request, isNotBack func(node string) bool) move.Findings {
-	count := b.domainOf(machines).including(func(node string) bool { return node == r.Node || isNotBack(node) })
+	// Empty nodes stop counting after a while. If they still answer, as this one does, they may share its fault.
+	hasSameFault := func(node string) bool {
+		apart := b.seen.DownSince[node].Sub(b.seen.DownSince[r.Node]).Abs()
+		return len(r.Volumes) > 0 && b.seen.StateOf(node).ShowsLife && apart <= Together
+	}
+
+	count := b.domainOf(machines).including(func(node string) bool { return node == r.Node || isNotBack(node) || hasSameFault(node) })
 	if d := b.judge(machines, count); d.exceedsLimit() {
 		return move.KeepsMachineOn(r.Node, b.describeExcess(d)+"; find what "+text.Names(d.Failing)+" have in common, or cordon a node that will not come back")
 	}

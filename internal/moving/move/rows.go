@@ -106,7 +106,7 @@ var rows = slices.Concat(waits, []Row{
 	{
 		Reason: LeftToKubernetes, Effect: Refuses, EndsIfOff: true,
 		Meaning:    "deleting the pod would fail its Job or delete its ephemeral volume, so it is moved only once Kubernetes or a user has deleted it",
-		Remedy:     "repair the pod's node, or that node's path to the storage; or, to accept that loss, delete the pod",
+		Remedy:     "check the storage system and the pod's node, and repair what has failed; or, to accept that loss, delete the pod",
 		Prevention: "to accept that loss and move the pod at once, label its template ha-sidecar.io/failover=enabled",
 	},
 	{Reason: SharedVolume, Effect: Refuses, EndsIfOff: true, Meaning: "the pod shares a volume that only one node may write with a pod that stays", Remedy: "see the events of that pod"},

@@ -268,7 +268,7 @@ func TestLastNodesHaveTimeToReturnFromAMassFailure(t *testing.T) {
 
 // For its first 22 seconds it finds no Lease overdue.
 func TestNewLeaderCountsFailingNodesFirst(t *testing.T) {
-	play(t, setup{idle: true, eagerPlanner: true, eagerHeartbeats: true}, func(w *world) {
+	play(t, setup{idle: true, flags: []string{"--hold-off=0s"}}, func(w *world) {
 		w.cut("n0")
 		w.run(30 * time.Second)
 		w.cut("n1", "n2")

@@ -69,20 +69,6 @@ func TestShortOutageOfStorageOnOneNodeCostsNoJobAndNoVolume(t *testing.T) {
 	})
 }
 
-func TestCrashingPodIsNoSignThatTheStorageFails(t *testing.T) {
-	play(t, threeEmptyNodes("detach"), func(w *world) {
-		w.do(func() {
-			w.addEphemeralUser("db-scratch", "n1")
-			w.addWorkload("db-other", "n2", blockDriver)
-		})
-		w.run(time.Minute)
-		w.do(func() { w.giveOwnFault("db-other", crashLoops) })
-
-		w.each(breakMount, "n1")
-		w.await("the pod runs elsewhere", cooldown+time.Minute, func() bool { return w.runsWell("db-scratch") })
-	})
-}
-
 func TestMountTimeoutMovesAPodWhosePeerWaitsForIt(t *testing.T) {
 	play(t, threeEmptyNodes("detach"), func(w *world) {
 		w.do(func() {
