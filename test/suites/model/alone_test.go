@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -111,9 +112,14 @@ func (w *world) setFinalizers(name string, finalizers ...string) {
 // pairedHistory is drawn before it is played, so that both runs meet the same faults.
 type pairedHistory struct {
 	protection
-	cluster   cluster
-	fragile   fragilePods
-	incidents []incident
+	cluster    cluster
+	fragile    fragilePods
+	incidents  []incident
+	neighbours neighbours
+	// withoutFirstPod has nodes that lack their plain workload, and so may have only pods that are left to Kubernetes.
+	withoutFirstPod []string
+	// probeFailsAfter replaces the default of the world unless it is zero.
+	probeFailsAfter time.Duration
 	// optOutOn is the node of optedOutPod, or "".
 	optOutOn string
 	// traits has the name of one for some nodes.
@@ -172,7 +178,7 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 		if alone {
 			w.do(func() { w.kill(2 * comparedFor) })
 		}
-		w.do(func() { p.fragile.addTo(w) })
+		w.do(func() { p.addWorkloadsTo(w) })
 		w.spreadRenewals()
 		var optedOut types.UID
 		if p.optOutOn != "" {
@@ -180,6 +186,7 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 		}
 
 		c := newCauses(w)
+		w.do(func() { w.onIntervention = func(i intervention) { u.judgeIntervention(c, i) } })
 		c.staysOff = p.staysOff && p.power
 		if !alone {
 			u.pager = newPagerJudge(w)
@@ -188,6 +195,7 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 		for now := time.Duration(0); now < comparedFor; now += time.Second {
 			w.do(func() {
 				p.strike(c, now)
+				c.runUser()
 				u.observe(c)
 			})
 			if !alone && u.pager.fault == "" {
@@ -199,6 +207,7 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 			w.run(time.Second)
 		}
 		w.do(func() {
+			w.onIntervention = nil
 			pod := w.pods[optedOutPod]
 			u.keptItsPod = pod != nil && pod.UID == optedOut && pod.DeletionTimestamp == nil && !wasShutDown(pod)
 		})
@@ -209,12 +218,27 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 	return u
 }
 
+func (p pairedHistory) addWorkloadsTo(w *world) {
+	w.probeFailsAfter = cmp.Or(p.probeFailsAfter, w.probeFailsAfter)
+	for _, node := range p.withoutFirstPod {
+		w.deleteWorkload(firstPodOf(node))
+	}
+
+	p.fragile.addTo(w)
+	p.neighbours.addTo(w)
+	p.neighbours.addJobsTo(w)
+}
+
 func (w *world) addOptedOutPod(node string) types.UID {
-	pod := newPod(optedOutPod, node, "ReplicaSet")
+	return w.addOptedOutPodNamed(optedOutPod, node)
+}
+
+func (w *world) addOptedOutPodNamed(name, node string) types.UID {
+	pod := newPod(name, node, "ReplicaSet")
 	pod.Labels = map[string]string{volume.ScopeKey: "disabled"}
 	w.api.Add(pod)
 	w.readChanges()
-	return w.pods[optedOutPod].UID
+	return w.pods[name].UID
 }
 
 // strike begins and ends the faults of a second, and notes which of them last.
@@ -250,7 +274,10 @@ func (p pairedHistory) compare(t *testing.T) (with, alone uptime) {
 		}
 	}
 	if rejected, _ := with.judgeDestroyed(alone); len(rejected) > 0 {
-		t.Errorf("%v lose their Job or their volume on a node that has not failed, and not with Kubernetes alone", rejected)
+		t.Errorf("%v lose their Job, their volume or their data, and not with Kubernetes alone", rejected)
+	}
+	if len(with.objections) > 0 {
+		t.Error(with.objections[0])
 	}
 	if alone.keptItsPod && !with.keptItsPod {
 		t.Error("the pod that has opted out is deleted, and Kubernetes alone keeps it")
@@ -259,7 +286,8 @@ func (p pairedHistory) compare(t *testing.T) (with, alone uptime) {
 		t.Error(with.pager.fault)
 	}
 	if t.Failed() {
-		t.Logf("the history is %v with %+v, %+v, %+v, %v, overridePDB %v, staysOff %v\n%s", p.incidents, p.protection, p.cluster, p.fragile, p.traits, p.overridesBudgets, p.staysOff, with.trace)
+		t.Logf("the history is %v with %+v, %+v, %+v, %v, overridePDB %v, staysOff %v", p.incidents, p.protection, p.cluster, p.fragile, p.traits, p.overridesBudgets, p.staysOff)
+		t.Logf("the neighbours are %+v, without the first pod of %v, and probes fail after %v\n%s", p.neighbours, p.withoutFirstPod, p.probeFailsAfter, with.trace)
 	}
 	return with, alone
 }
@@ -269,7 +297,7 @@ func TestNeverWorseThanKubernetesAlone(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*histories; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHistory(seed, 3)
-			with, alone := h.drawPairedHistory().compare(t)
+			with, alone := h.drawPairedHistory().withNeighbours(h).compare(t)
 			addComparison(totals, with, alone)
 		})
 	}

@@ -79,6 +79,10 @@ func (w *world) publish(name string, va *storagev1.VolumeAttachment) {
 }
 
 func (w *world) detach(name string, va *storagev1.VolumeAttachment) {
+	if ignored := w.storage.ignores; ignored != nil && ignored.name == va.Spec.NodeName {
+		return
+	}
+
 	last := w.attacher.backoffs[va.UID]
 	if time.Now().Before(last.until) && maps.Equal(last.annotations, va.Annotations) {
 		return

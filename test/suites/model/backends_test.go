@@ -29,10 +29,25 @@ func (w *world) setStorage(state storageState) {
 }
 
 func (w *world) stateOfStorage(m *machine, workload string) storageState {
-	if w.storageOutage == nil {
+	switch {
+	case w.hasLostClassOf(m, workload):
+		return storageFails
+	case w.storageOutage == nil:
 		return storageWorks
 	}
 	return w.storageOutage(m, workload)
+}
+
+func (w *world) hasLostClassOf(m *machine, workload string) bool {
+	return m.lostClass != "" && w.classOf(workload) == m.lostClass
+}
+
+// classOf returns the StorageClass of a workload's volume, or "" while it has no volume.
+func (w *world) classOf(workload string) string {
+	if pv := fakeapi.Get[v1.PersistentVolume](w.api, "", volumeOf(w.templateOf(workload))); pv != nil {
+		return pv.Spec.StorageClassName
+	}
+	return ""
 }
 
 // applyStorageOutage breaks the mounts of a machine's running pods while the storage is away, and mends them afterwards.
@@ -43,12 +58,8 @@ func (w *world) applyStorageOutage(m *machine) {
 	}
 	clear(m.awaitsStorage)
 
-	if w.storageOutage == nil {
-		return
-	}
-
 	for name := range m.runs {
-		state := w.storageOutage(m, name)
+		state := w.stateOfStorage(m, name)
 		if state == storageWorks || m.broken.Has(name) {
 			continue
 		}

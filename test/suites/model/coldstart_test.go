@@ -32,6 +32,7 @@ func (c coldStart) cutPower(d *day) {
 		d.kill(c.darkFor + c.leaderAfter)
 		d.stopSidecar(c.darkFor + c.leaderAfter)
 		for _, m := range machines {
+			d.forfeitJobsOf(m)
 			d.powerOff(m)
 		}
 	})

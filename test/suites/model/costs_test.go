@@ -1,14 +1,16 @@
 package model
 
 import (
+	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
-	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 )
 
 // This file is the judge of the ordinary days. An event that outlasts a timer allows the cost that the manual names
@@ -41,9 +43,9 @@ type cost struct {
 	// The first intervention must lie between from and until. A move that has begun is finished afterwards.
 	from, until time.Time
 	covers      func(intervention) bool
-	// sparesFragile is true if it must fail no Job, and delete no ephemeral volume.
-	sparesFragile bool
-	paid          []intervention
+	// machine is the one that seems to fail, or nil.
+	machine *machine
+	paid    []intervention
 }
 
 func (c *cost) allows(i intervention) bool {
@@ -58,20 +60,27 @@ func (c *cost) allows(i intervention) bool {
 type bill struct {
 	currentEvent string
 	costs        []*cost
-	// forfeited has the workloads whose pod a tool or an allowed cost has ended during the current event.
-	forfeited []string
-	// These count the evictions of pods that cannot mount, and what the allowed costs have destroyed.
-	mountEvictions, refusalEvictions, lostJobs, lostVolumes int
+	forfeits     *forfeits
+	// forfeited has the pods that a tool, a power cut or an allowed move ends.
+	forfeited []types.UID
+	// cutOff has the pods that are left to Kubernetes, and have lost their volume to the network fence of a neighbour.
+	cutOff []*v1.Pod
+	// seemedToFail has the volumes that a machine had while it seemed to fail, and when the last fence for that can land.
+	// An entry ends once the volume works there after that time.
+	seemedToFail map[publication]time.Time
+	// These count the evictions of pods that cannot mount.
+	mountEvictions, refusalEvictions int
+	// excused has the excuse for each Job or ephemeral volume that ha-sidecar has cost.
+	excused []exemption
 }
+
+// cutOffWithANeighbour is for a Job or an ephemeral volume on a node whose addresses the storage blocks for another pod.
+const cutOffWithANeighbour exemption = "jobOrVolume/networkFenceForANeighbour"
 
 func (d *day) openBill() {
 	d.onIntervention = d.judge
-	d.deletedVolumes = nil // The test of the power fence has drained a node.
-}
-
-func (d *day) beginEvent(name string) {
-	d.currentEvent = name
-	d.forfeited = nil
+	d.forfeits = newForfeits(d.world)
+	d.afterStep = func() { d.do(d.checkLosses) }
 }
 
 // allow adds a cost, unless its cause ends before its timer does. The machines report that end at the next step.
@@ -79,12 +88,31 @@ func (d *day) allow(c *cost) {
 	if !c.until.Add(time.Second).Before(c.from) {
 		d.logf("the cost %s is allowed from %s to %s", c.name, c.from.Format("04:05"), c.until.Format("04:05"))
 		d.costs = append(d.costs, c)
+		d.noteSeemingFailure(c)
 	}
+}
+
+func (d *day) noteSeemingFailure(c *cost) {
+	for _, template := range d.allWorkloads() {
+		if pod := d.podOf(template.Name); c.machine != nil && pod != nil && pod.Spec.NodeName == c.machine.name {
+			d.noteFailedVolume(template.Name, c.machine, c.until)
+		}
+	}
+}
+
+func (d *day) noteFailedVolume(workload string, m *machine, until time.Time) {
+	if d.seemedToFail == nil {
+		d.seemedToFail = map[publication]time.Time{}
+	}
+	d.seemedToFail[publication{workload, m.name}] = until.Add(recoveryShowsWithin + fenceEndsWithin)
 }
 
 // allowFailover lets ha-sidecar treat a machine as failed after a while, if it is away from now for that long.
 func (d *day) allowFailover(name string, m *machine, after, lasts time.Duration) {
-	d.allow(&cost{name: name, from: time.Now().Add(after), until: time.Now().Add(lasts), covers: func(i intervention) bool { return i.machine == m }})
+	d.allow(&cost{
+		name: name, machine: m, from: time.Now().Add(after), until: time.Now().Add(lasts),
+		covers: func(i intervention) bool { return i.machine == m },
+	})
 }
 
 // silenceTimer is how long a node may answer no packet.
@@ -98,7 +126,7 @@ func (d *day) silenceTimer() time.Duration {
 // allowAnnouncedReboot lets the pods move that a kubelet stops for a reboot. The machine has its boot time.
 func (d *day) allowAnnouncedReboot(m *machine, lasts time.Duration) {
 	d.allow(&cost{
-		name: "announcedReboot", from: time.Now().Add(d.silenceTimer()), until: time.Now().Add(lasts),
+		name: "announcedReboot", machine: m, from: time.Now().Add(d.silenceTimer()), until: time.Now().Add(lasts),
 		covers: func(i intervention) bool { return i.machine == m && i.kind != switchesOff },
 	})
 	d.allowFailover("slowBoot", m, announcedBootCostsAfter, lasts)
@@ -106,14 +134,14 @@ func (d *day) allowAnnouncedReboot(m *machine, lasts time.Duration) {
 
 // allowLostPath lets the pods of a driver leave a machine. It keeps its power, since its kubelet responds.
 func (d *day) allowLostPath(name string, m *machine, driver string, from, until time.Time) {
-	d.allow(&cost{name: name, from: from, until: until, covers: func(i intervention) bool {
+	d.allow(&cost{name: name, machine: m, from: from, until: until, covers: func(i intervention) bool {
 		return i.machine == m && i.workload != "" && driverOf(i.workload) == driver
 	}})
 }
 
 // allowTrial lets the circuit breaker of a driver move the pods of one volume off one node.
 func (d *day) allowTrial(driver string, from, until time.Time) {
-	trial := &cost{name: "trial", from: from, until: until, sparesFragile: true}
+	trial := &cost{name: "trial", from: from, until: until}
 	trial.covers = func(i intervention) bool {
 		if len(trial.paid) > 0 {
 			first := trial.paid[0]
@@ -126,13 +154,22 @@ func (d *day) allowTrial(driver string, from, until time.Time) {
 
 // judge fails the day unless a cost allows an intervention.
 func (d *day) judge(i intervention) {
+	if d.hitsNeighbourOfANetworkFence(i) {
+		d.cutOff = append(d.cutOff, i.pod)
+	} else if objection := d.objectTo(i); objection != "" {
+		d.violated("after %s: %s", d.currentEvent, objection)
+		return
+	}
+
 	if d.isPastMountTimeout(i) {
 		d.mountEvictions++
+		d.forfeitScratchVolumes(i)
 		return
 	}
 
 	if d.seemsRefusedSinceAFence(i) {
 		d.refusalEvictions++
+		d.forfeitScratchVolumes(i)
 		return
 	}
 
@@ -144,15 +181,50 @@ func (d *day) judge(i intervention) {
 
 	c := d.costs[at]
 	c.paid = append(c.paid, i)
-	if c.sparesFragile {
-		return
+	d.forfeitScratchVolumes(i)
+	if i.workload != "" {
+		d.noteFailedVolume(i.workload, i.machine, c.until)
 	}
+}
 
+// objectTo is stricter than in W14. After a power cut all machines were off a moment ago, which excuses nothing.
+func (d *day) objectTo(i intervention) string {
+	objection := d.forfeits.objectTo(i)
+	if objection == "" && isAlive(i.pod) && isLeftToKubernetes(i.pod) && i.machine.on {
+		return fmt.Sprintf("%s before Kubernetes has deleted that pod, although its machine is on again", i)
+	}
+	return objection
+}
+
+// hitsNeighbourOfANetworkFence reports whether a pod that is left to Kubernetes loses its volume to a fence that
+// another pod needs, and that can only block the whole node.
+func (d *day) hitsNeighbourOfANetworkFence(i intervention) bool {
+	isLeft := isAlive(i.pod) && isLeftToKubernetes(i.pod)
+	return isLeft && i.kind == cutsOff && d.storageFence == failover.FenceNetwork && d.hasVolumeToFree(i.machine)
+}
+
+// forfeitScratchVolumes notes the servers that an allowed intervention moves.
+func (d *day) forfeitScratchVolumes(i intervention) {
 	for _, pod := range d.podsOn(i.machine.name) {
-		if i.kind == switchesOff || i.workload == workloadOf(pod) {
-			d.countLoss(pod)
+		isHit := i.kind == switchesOff || i.workload == workloadOf(pod)
+		if isHit && usesScratchVolume(pod) && isAlive(pod) && !slices.Contains(d.forfeited, pod.UID) {
+			d.forfeited = append(d.forfeited, pod.UID)
+			d.excused = append(d.excused, scratchVolumeMoves)
 		}
 	}
+}
+
+// restartCutOffPods is the user who is paged for the pods that a network fence has hit, and deletes them.
+func (d *day) restartCutOffPods() {
+	for _, hit := range d.cutOff {
+		if pod := d.pods[hit.Name]; isAlive(pod) && pod.UID == hit.UID {
+			d.logf("a user deletes %s", pod.Name)
+			d.forfeited = append(d.forfeited, pod.UID)
+			d.excused = append(d.excused, cutOffWithANeighbour)
+			d.deleteGracefully(pod)
+		}
+	}
+	d.cutOff = nil
 }
 
 // isPastMountTimeout reports whether an intervention is the eviction for which the annotation asks.
@@ -168,8 +240,8 @@ func (d *day) isPastMountTimeout(i intervention) bool {
 	return slices.ContainsFunc(d.machinesWithVolumesOf(driverOf(i.workload)), func(other *machine) bool { return other != i.machine })
 }
 
-// seemsRefusedSinceAFence reports whether an intervention evicts a new pod that cannot mount on a node which was fenced
-// earlier, while no other node tries that driver in vain.
+// seemsRefusedSinceAFence reports whether an intervention evicts a new pod that cannot mount on a node which seemed to
+// fail with that volume earlier, while no other node tries that driver in vain.
 func (d *day) seemsRefusedSinceAFence(i intervention) bool {
 	mt := i.machine.mounts[i.workload]
 	if i.kind != evicts || mt == nil || mt.failures == 0 || mt.staging || d.podOf(i.workload).Status.Phase != v1.PodPending {
@@ -183,8 +255,8 @@ func (d *day) seemsRefusedSinceAFence(i intervention) bool {
 		}
 	}
 
-	pv := fakeapi.Get[v1.PersistentVolume](d.api, "", volumeOf(d.templateOf(i.workload)))
-	return slices.Contains(volume.ListedNodes(pv, volume.AnnotationFailedNodes), i.machine.name)
+	_, seemedToFail := d.seemedToFail[publication{i.workload, i.machine.name}]
+	return seemedToFail
 }
 
 // machinesWithVolumesOf returns the machines on which a pod runs with a volume of a driver.
@@ -200,39 +272,37 @@ func (w *world) machinesWithVolumesOf(driver string) (machines []*machine) {
 	return machines
 }
 
-// countLoss notes a pod that an allowed cost ends.
-func (d *day) countLoss(pod *v1.Pod) {
-	if len(pod.Spec.Volumes) == 0 || pod.Status.Phase == v1.PodSucceeded || slices.Contains(d.forfeited, workloadOf(pod)) {
-		return
-	}
-
-	d.forfeited = append(d.forfeited, workloadOf(pod))
-	if runsToCompletion(pod) {
-		d.lostJobs++
-	}
-	if hasEphemeralVolume(pod) {
-		d.lostVolumes++
-	}
-}
-
 // forfeitPodsOf notes that a tool ends the pods of a machine, as it would without ha-sidecar.
 func (d *day) forfeitPodsOf(m *machine) {
 	for _, pod := range d.podsOn(m.name) {
-		d.forfeited = append(d.forfeited, workloadOf(pod))
+		d.forfeited = append(d.forfeited, pod.UID)
 	}
 }
 
-// checkLosses judges the Jobs that have failed, and the volumes that were deleted, since its last call.
-func (d *day) checkLosses() {
-	if lost := sets.New(d.failedJobs...).Delete(d.forfeited...); lost.Len() > 0 {
-		d.t.Errorf("after %s: the Jobs %v have failed", d.currentEvent, sets.List(lost))
+// forfeitJobsOf notes that the Jobs of a machine end with its power, as they would without ha-sidecar.
+func (d *day) forfeitJobsOf(m *machine) {
+	for _, pod := range d.podsOn(m.name) {
+		if runsToCompletion(pod) {
+			d.forfeited = append(d.forfeited, pod.UID)
+		}
 	}
-	if lost := sets.New(d.deletedVolumes...).Delete(d.forfeited...); lost.Len() > 0 {
-		d.t.Errorf("after %s: the volumes %v are deleted", d.currentEvent, sets.List(lost))
+}
+
+// checkLosses judges the pods that have taken a Job, a volume or their own data along. It must run each second.
+func (d *day) checkLosses() {
+	for _, lost := range d.forfeits.collect() {
+		switch {
+		case slices.Contains(d.forfeited, lost.pod.UID):
+		case lost.excuse != "":
+			d.excused = append(d.excused, lost.excuse)
+		default:
+			d.violated("after %s: pod %s on %s loses its Job, its volume or its data", d.currentEvent, lost.pod.Name, lost.pod.Spec.NodeName)
+		}
 	}
 
-	d.failedJobs = nil
-	d.deletedVolumes = nil
+	maps.DeleteFunc(d.seemedToFail, func(p publication, lastFence time.Time) bool {
+		return time.Now().After(lastFence) && d.worksOn(p.volume, d.machine(p.node))
+	})
 }
 
 // awaitEndOfHolds requires that no hold is left, unless a cost has been paid. The hold after an eviction then has
@@ -271,6 +341,11 @@ func (d *day) addCostsTo(totals map[string]int) {
 
 	totals["ordinaryCostPaid/mountTimeout"] += d.mountEvictions
 	totals["ordinaryCostPaid/fencedBefore"] += d.refusalEvictions
-	totals["ordinaryCostPaid/failedJob"] += d.lostJobs
-	totals["ordinaryCostPaid/ephemeralVolume"] += d.lostVolumes
+
+	for _, e := range []exemption{offByTheHistory, offForANeighbour, cutOffWithANeighbour, scratchVolumeMoves} {
+		totals["ordinaryPodsLost/"+string(e)] += 0 // prints one that is never used too
+	}
+	for _, e := range d.excused {
+		totals["ordinaryPodsLost/"+string(e)]++
+	}
 }

@@ -12,6 +12,7 @@
 //	owners        workloads that are scaled, edited or deleted, and pods that own pods
 //	programs      pods with faults of their own
 //	fragile       Jobs, ephemeral volumes, and StatefulSets whose pods need their peers
+//	servers       pods with a lasting claim and an ephemeral volume
 //	machines      machines and their kubelets
 //	mounting      mounts that take time or fail, and the kubelet's events
 //	runtime       nodes that renew their Lease, and start no pod or have a hung container runtime
@@ -47,6 +48,8 @@
 //	oldboot       W13; checked in every test
 //	alone         W14; each history with ha-sidecar and without
 //	incidents     the troubles of the storage and the fragile pods in those histories
+//	neighbours    the pods that share a failing node, in those histories and in the ordinary days
+//	forfeits      the judge of the pods whose deletion is a loss, for both
 //	uptime        the comparison of both runs
 //	exemptions    the documented costs that this comparison allows
 //	rules         the critical alerts of the chart, read from its file

@@ -7,6 +7,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
@@ -16,7 +17,8 @@ import (
 // This file has the exemptions of W14, which are the rows of docs/concepts/limits.md#what-it-can-cost-you.
 //
 // An exemption is only for a pod whose own node has failed. It needs a cause that comes from the history or from the
-// user's settings, and it ends with that cause. A state that ha-sidecar has made, such as a hold, is never enough.
+// user's settings, and it ends with that cause. None reads a mark that ha-sidecar has written, such as a hold. A cause
+// that only a user can end lasts for userActsAfter.
 
 // exemption names a reason for which a pod may be down for longer than with Kubernetes alone.
 type exemption string
@@ -26,9 +28,10 @@ const (
 	lowerOrdinalIsDown exemption = "lowerOrdinalIsDown"
 	// newNodeFails is for a pod that has left a failed node, and has been unlucky with the next one.
 	newNodeFails exemption = "newNodeFailsToo"
-	// endsWithItsPod is for a Job or an ephemeral volume whose pod leaves a failed node. It excuses no downtime.
-	endsWithItsPod exemption = "jobOrVolumeEndsWithItsPod"
 )
+
+// userActsAfter is how long a pod waits for something that only a user can do, before the history's user does it.
+const userActsAfter = 3 * time.Minute
 
 // directExemptions are the other ones.
 var directExemptions = []struct {
@@ -57,12 +60,77 @@ type causes struct {
 	struckAt map[string]time.Time
 	// firstStruckOn has the first node that failed under each workload.
 	firstStruckOn map[string]string
+	// detaches is true for the attachments that were deleted while their machine could still have used them, and false
+	// for the other deleted ones. cutOff has the boots that have lost a volume in that way.
+	detaches map[types.UID]bool
+	cutOff   sets.Set[boot]
+	// awaitsUserSince has when each node began to need a user, and rebootedByUser the nodes that are not back from that.
+	awaitsUserSince map[string]time.Time
+	rebootedByUser  sets.Set[string]
+	forfeits        *forfeits
 }
 
 func newCauses(w *world) *causes {
 	return &causes{
 		world: w, faulty: sets.New[string](), deleted: sets.New[string](),
 		struckAt: map[string]time.Time{}, firstStruckOn: map[string]string{},
+		detaches: map[types.UID]bool{}, cutOff: sets.New[boot](),
+		awaitsUserSince: map[string]time.Time{}, rebootedByUser: sets.New[string](), forfeits: newForfeits(w),
+	}
+}
+
+// runUser does what the manual asks of a user, once a node has needed that for userActsAfter. It must run each second.
+func (c *causes) runUser() {
+	for _, m := range c.machines {
+		if m.responds() {
+			c.rebootedByUser.Delete(m.name)
+		}
+
+		act := c.neededAction(m)
+		switch since, waits := c.awaitsUserSince[m.name]; {
+		case act == nil:
+			delete(c.awaitsUserSince, m.name)
+		case !waits:
+			c.awaitsUserSince[m.name] = time.Now()
+		case time.Since(since) >= userActsAfter:
+			c.logf("a user attends to %s", m.name)
+			act(m)
+			delete(c.awaitsUserSince, m.name)
+		}
+	}
+}
+
+// neededAction returns what a user must do for a machine whose faults have ended, or nil.
+func (c *causes) neededAction(m *machine) func(*machine) {
+	isAwaited := func(template *v1.Pod) bool {
+		return c.awaitedNode(template.Name) == m.name || c.pendingOn(template.Name) == m.name && hasOwnTolerations(template)
+	}
+
+	switch {
+	case c.faulty.Has(m.name):
+	case !m.on && c.staysOff:
+		return c.powerOn
+	case m.responds() && c.needsRebootAfterFence(m.name) && slices.ContainsFunc(c.workloads, isAwaited):
+		return func(m *machine) {
+			c.rebootedByUser.Insert(m.name)
+			c.reboot(m)
+		}
+	}
+	return nil
+}
+
+// noteDetaches updates detaches and cutOff. It must run each second, before the attacher.
+func (c *causes) noteDetaches() {
+	for name, attachment := range c.attachments {
+		if _, known := c.detaches[attachment.UID]; known || attachment.DeletionTimestamp == nil {
+			continue
+		}
+
+		m := c.machine(attachment.Spec.NodeName)
+		c.detaches[attachment.UID] = !m.responds() || m.shutdown != nil || m.isStaged(name)
+		if c.detaches[attachment.UID] {
+			c.cutOff.Insert(boot{m, m.boots})
+		}
 	}
 }
 
@@ -79,15 +147,20 @@ func (c *causes) fails(node string) bool {
 	}
 
 	ails := !m.responds() || m.flaps || m.shutdown != nil || len(m.broken) > 0
-	return ails && c.faulty.Has(node)
+	return ails && (c.faulty.Has(node) || c.rebootedByUser.Has(node))
+}
+
+// failsFor reports whether a node fails, or has lost the StorageClass of a workload.
+func (c *causes) failsFor(workload, node string) bool {
+	return c.fails(node) || node != "" && c.hasLostClassOf(c.machine(node), workload)
 }
 
 // failingNodeOf returns the failing node that has a workload's pod or its attachment, or "".
 func (c *causes) failingNodeOf(workload string) string {
-	if pod := c.podOf(workload); pod != nil && c.fails(pod.Spec.NodeName) {
+	if pod := c.podOf(workload); pod != nil && c.failsFor(workload, pod.Spec.NodeName) {
 		return pod.Spec.NodeName
 	}
-	if attachment := c.attachments[workload]; attachment != nil && c.fails(attachment.Spec.NodeName) {
+	if attachment := c.attachments[workload]; attachment != nil && c.failsFor(workload, attachment.Spec.NodeName) {
 		return attachment.Spec.NodeName
 	}
 	return ""
@@ -119,6 +192,11 @@ func (c *causes) hasOutlastedFailure(workload string) bool {
 }
 
 func (c *causes) wasStruck(workload string) bool { return !c.struckAt[workload].IsZero() }
+
+// hasFailedLately reports whether a workload is on a failing node, or was so recently that its move may still land.
+func (c *causes) hasFailedLately(workload string) bool {
+	return c.wasStruck(workload) && time.Since(c.struckAt[workload]) <= fenceEndsWithin
+}
 
 // exemptionOf returns the first exemption that applies to a workload now, or "".
 func (c *causes) exemptionOf(workload string) exemption {
@@ -177,12 +255,21 @@ func (c *causes) awaitsLowerOrdinal(workload string) bool {
 			return true
 		}
 
-		// The history has also taken another member of that pod's quorum.
-		if slices.ContainsFunc(c.peersOf(earlier.Name), func(peer string) bool { return peer != workload && c.failingNodeOf(peer) != "" }) {
+		if c.regainsQuorumAfterFaults(earlier.Name) {
 			return true
 		}
 	}
 	return false
+}
+
+// regainsQuorumAfterFaults reports whether the history keeps members of a quorum down, with which it would be complete.
+// A deleted member does not return with its node, so a set that needs one stays down for good.
+func (c *causes) regainsQuorumAfterFaults(workload string) bool {
+	peers := c.peersOf(workload)
+	alive := slices.DeleteFunc(slices.Clone(peers), func(peer string) bool { return !isAlive(c.pods[peer]) })
+	isKeptDown := func(peer string) bool { return c.failingNodeOf(peer) != "" || c.isMounting(peer) }
+
+	return 2*len(alive) > len(peers) && slices.ContainsFunc(alive, isKeptDown)
 }
 
 // awaitsStorageAPI lasts until the vendor's attacher repeats its last failed call.
@@ -193,9 +280,14 @@ func (c *causes) awaitsStorageAPI(workload string) bool {
 
 	// The only node that fits the pod stays held until all its fences have ended.
 	for _, other := range c.attachments {
-		if other.Spec.NodeName == c.awaitedNode(workload) && volume.Fenced(other) && c.attacherFailsFor(other) {
+		if other.Spec.NodeName == c.awaitedNode(workload) && c.detaches[other.UID] && c.attacherFailsFor(other) {
 			return true
 		}
+	}
+
+	scratch := c.scratchVolumeOf(c.podOf(workload))
+	if c.pendingOn(workload) != "" && scratch != "" && c.attacher.publishFails {
+		return true
 	}
 
 	attachment := c.attachments[workload]
@@ -208,7 +300,7 @@ func (c *causes) awaitsStorageAPI(workload string) bool {
 
 	// While a fence fails, its pod must go on running, unless its machine has stopped.
 	m := c.machine(attachment.Spec.NodeName)
-	evicted := attachment.DeletionTimestamp != nil && !volume.Fenced(attachment)
+	evicted := attachment.DeletionTimestamp != nil && !c.detaches[attachment.UID]
 	return evicted || !m.on || m.boots > 0
 }
 
@@ -249,8 +341,8 @@ func (c *causes) needsRebootAfterFence(node string) bool {
 		return false
 	}
 
-	h := hold.Of(c.nodes[node], volume.ClusterName)
-	return !h.Rebooted && slices.ContainsFunc(h.Record.Volumes, func(v volume.HeldVolume) bool { return v.Fenced })
+	m := c.machine(node)
+	return m.on && c.cutOff.Has(boot{m, m.boots})
 }
 
 // pendingOn returns the node on which a workload's pod waits to start, or "".
@@ -261,9 +353,16 @@ func (c *causes) pendingOn(workload string) string {
 	return ""
 }
 
+// isOnRecreatedNode reports whether a pod gets no attachment on a node that had lost a volume to the storage before
+// the history deleted it. That lasts for releaseTimeout after the Node has registered again.
 func (c *causes) isOnRecreatedNode(workload string) bool {
 	node := c.pendingOn(workload)
-	return c.deleted.Has(node) && c.isClosed(node) && !c.isHeld(node)
+	if !c.deleted.Has(node) || c.nodes[node] == nil || c.attachments[workload] != nil {
+		return false
+	}
+
+	wasCutOff := slices.ContainsFunc(c.cutOff.UnsortedList(), func(b boot) bool { return b.machine.name == node })
+	return wasCutOff && time.Since(c.nodes[node].CreationTimestamp.Time) < releaseTimeout
 }
 
 // awaitsOperator lasts for as long as the kubelet of the operator's node is given to reconnect.

@@ -23,11 +23,17 @@ type fragileWorkloads struct {
 	hadQuorumAt map[string]time.Time
 	// probeFailsAfter is how long those pods stay Ready after the loss of their quorum.
 	probeFailsAfter time.Duration
+	// scratchVolumes has the pod for which each scratch volume was made, by the name of the volume.
+	scratchVolumes map[string]*v1.Pod
 
 	// failedJobs has the Jobs that have lost their pod.
 	failedJobs []string
 	// deletedVolumes has the name of a workload once for each ephemeral volume that it has lost.
 	deletedVolumes []string
+}
+
+func newFragileWorkloads() fragileWorkloads {
+	return fragileWorkloads{hadQuorumAt: map[string]time.Time{}, probeFailsAfter: defaultProbeFailsAfter, scratchVolumes: map[string]*v1.Pod{}}
 }
 
 // job is a Job with backoffLimit: 0.

@@ -28,6 +28,9 @@ func (w *world) noteWhatWorks(m *machine) {
 	if !m.started || m.cut || w.apiDown {
 		m.silentAt = time.Now()
 	}
+	if !m.on {
+		m.lastOff.at, m.lastOff.afterBoot = time.Now(), m.boots
+	}
 	if m.isSilent() {
 		m.unansweredAt = time.Now()
 	}
@@ -60,6 +63,8 @@ type intervention struct {
 	machine *machine
 	// workload is "" for a machine, and for a pod without a volume.
 	workload string
+	// pod is the one that is deleted or loses its volume. It is nil for a machine, and if that pod is gone.
+	pod *v1.Pod
 }
 
 func (i intervention) String() string {
@@ -84,7 +89,11 @@ func (w *world) checkSwitch(a action, m *machine) {
 
 // checkCutOff runs when the storage takes a volume from a running pod.
 func (w *world) checkCutOff(m *machine, name string) {
-	w.noteIntervention(intervention{kind: cutsOff, machine: m, workload: name})
+	i := intervention{kind: cutsOff, machine: m, workload: name}
+	if pod := w.podOf(name); pod != nil && pod.Spec.NodeName == m.name {
+		i.pod = pod
+	}
+	w.noteIntervention(i)
 
 	healthy := !m.broken.Has(name) && !m.storageLost
 	if pod := w.podOf(name); m.mute && w.storage.fencesByUnpublish() {
@@ -111,7 +120,7 @@ func (w *world) noteDeletion(kind interventionKind, pod *v1.Pod) {
 	if len(pod.Spec.Volumes) > 0 {
 		workload = workloadOf(pod)
 	}
-	w.noteIntervention(intervention{kind: kind, machine: m, workload: workload})
+	w.noteIntervention(intervention{kind: kind, machine: m, workload: workload, pod: pod})
 
 	works := m.runs[workload] == pod.UID && !m.broken.Has(workload)
 	if len(pod.Spec.Volumes) == 0 {

@@ -14,6 +14,9 @@ const (
 	rebootWithLatePlugin = "a reboot with a late plugin"
 )
 
+// lossOfAClass is a failure of its node only for the volumes of archiveClass.
+const lossOfAClass = "a loss of the second StorageClass"
+
 // fsckTakes outlasts the kubelet's call, so the kubelet reports errors meanwhile.
 const fsckTakes = 5 * time.Minute
 
@@ -77,6 +80,9 @@ func (w *world) rebootIfOn(m *machine) {
 func (i incident) effect() (_ fault, failsNode bool) {
 	if f, found := nodeFaults[i.fault]; found {
 		return f, true
+	}
+	if i.fault == lossOfAClass {
+		return fault{func(_ *world, m *machine) { m.lostClass = archiveClass }, func(_ *world, m *machine) { m.lostClass = "" }}, false
 	}
 	if f, found := storageFaults[i.fault]; found {
 		return f, i.fault == stallOfANode || i.fault == rebootWithFsck || i.fault == rebootWithLatePlugin

@@ -144,15 +144,120 @@ func TestPodThatWritesWithoutTheAPIServerIsNotDown(t *testing.T) {
 	})
 }
 
-func TestJudgeRejectsTheLossOfAJobOrAVolumeOnAWorkingNode(t *testing.T) {
+// playWithFragilePods has a Job and a pod with an ephemeral volume on n4, beside db-4.
+func playWithFragilePods(t *testing.T, scenario func(*causes)) {
+	t.Helper()
 	playJudged(t, func(c *causes) {
-		c.do(func() { fragilePods{jobOn: "n0", ephemeralOn: "n0"}.addTo(c.world) })
-		c.await("all pods run", time.Minute, c.allRun)
+		c.addAndAwait(func() { fragilePods{jobOn: "n4", ephemeralOn: "n4"}.addTo(c.world) })
+		c.do(func() { c.forfeits.collect() })
+		scenario(c)
+	})
+}
 
-		c.each(c.drain, "n0")
+func (c *causes) deleteFragilePods() {
+	c.do(func() {
+		c.terminatePodOf("db-job")
+		c.terminatePodOf("db-cache")
+	})
+}
 
-		if got, _ := c.record().judgeDestroyed(newUptime()); !slices.Equal(got, []string{"db-cache", "db-job"}) {
-			c.t.Errorf("the judge rejects the loss of %v", got)
+func (c *causes) wantLosses(wantRejected []string, wantUsed ...exemption) {
+	c.t.Helper()
+	if rejected, used := c.record().judgeDestroyed(newUptime()); !slices.Equal(rejected, wantRejected) || !slices.Equal(used, wantUsed) {
+		c.t.Errorf("the judge rejects the loss of %v, and uses the exemptions %v", rejected, used)
+	}
+}
+
+func TestJudgeRejectsTheLossOfAJobOrAVolumeOnAMachineThatIsOn(t *testing.T) {
+	for name, before := range map[string]func(*causes){
+		"it works":            func(*causes) {},
+		"it is cut off":       func(c *causes) { c.each(isolate, "n4"); c.faulty.Insert("n4"); c.run(time.Minute) },
+		"it was off long ago": func(c *causes) { c.pullCords("n4"); c.restorePower("n4"); c.run(time.Minute) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			playWithFragilePods(t, func(c *causes) {
+				before(c)
+				c.deleteFragilePods()
+				c.wantLosses([]string{"db-cache", "db-job"})
+			})
+		})
+	}
+}
+
+func TestJudgeLetsAJobOrAVolumeGoWithAMachineThatIsOff(t *testing.T) {
+	playWithFragilePods(t, func(c *causes) {
+		c.pullCords("n4")
+		c.deleteFragilePods()
+		c.wantLosses(nil, offByTheHistory, offByTheHistory)
+	})
+}
+
+func TestJudgeAcceptsAPowerOffOnlyForAPodThatMayMove(t *testing.T) {
+	off := func(c *causes) (objection string) {
+		c.each(func(m *machine) {
+			objection = c.forfeits.objectTo(intervention{kind: switchesOff, machine: m})
+			c.powerOff(m)
+		}, "n4")
+		c.run(time.Second)
+		return objection
+	}
+
+	playWithFragilePods(t, func(c *causes) {
+		if objection := off(c); objection != "" {
+			t.Error(objection)
 		}
+		c.deleteFragilePods()
+		c.wantLosses(nil, offForANeighbour, offForANeighbour)
+	})
+
+	playWithFragilePods(t, func(c *causes) {
+		c.do(func() { c.deleteWorkload("db-4") })
+		c.await("the volume is detached", time.Minute, func() bool { return c.attachments["db-4"] == nil })
+
+		if off(c) == "" {
+			t.Error("the judge accepts a power-off that frees no pod")
+		}
+		c.deleteFragilePods()
+		c.wantLosses([]string{"db-cache", "db-job"})
+	})
+}
+
+func TestJudgeRejectsAScratchVolumeAsTheFirstTrial(t *testing.T) {
+	playJudged(t, func(c *causes) {
+		objects := func() bool {
+			c.record()
+			return c.forfeits.objectTo(intervention{kind: evicts, machine: c.machine("n4"), workload: "db-server", pod: c.pods["db-server"]}) != ""
+		}
+		c.addAndAwait(func() { c.addScratchUser("db-server", "n4") })
+
+		if c.each((*machine).losePaths, "n4"); objects() {
+			t.Error("the judge keeps the server on the only node that fails")
+		}
+		if c.do(func() { c.setStorage(storageFails) }); !objects() {
+			t.Error("the judge accepts the server as the first trial")
+		}
+	})
+}
+
+func TestJudgeRejectsASetThatNeedsADeletedMember(t *testing.T) {
+	playJudged(t, func(c *causes) {
+		c.pullCords("n2", "n3")
+		c.do(func() { c.forceDelete("db-peers-1") })
+		c.wantExcused("db-peers-1", lowerOrdinalIsDown)
+
+		c.do(func() { c.terminatePodOf("db-peers-2") })
+		c.wantRejected("db-peers-1")
+	})
+}
+
+func TestUserStartsAMachineThatStaysOff(t *testing.T) {
+	playJudged(t, func(c *causes) {
+		c.staysOff = true
+		c.each(c.powerOff, "n4")
+
+		c.await("the exemptions of the node end", userActsAfter+time.Second, func() bool {
+			c.runUser()
+			return !c.fails("n4")
+		})
 	})
 }

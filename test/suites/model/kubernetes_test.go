@@ -59,6 +59,7 @@ func (w *world) runKubernetes() {
 		}
 		w.syncEphemeralVolume(template)
 	}
+	w.syncScratchVolumes()
 }
 
 // markPodsNotReady acts once when a node stops being Ready. It leaves the statuses of containers as they are.

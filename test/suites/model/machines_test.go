@@ -42,6 +42,11 @@ type machine struct {
 
 	on    bool
 	boots int
+	// lastOff is the latest second in which it was off, with the value of boots at that time.
+	lastOff struct {
+		at        time.Time
+		afterBoot int
+	}
 	// bootTime is how long its kubelet takes to start, and bootedAt is when that of this boot does.
 	bootTime time.Duration
 	bootedAt time.Time
@@ -70,6 +75,10 @@ type machine struct {
 	awaitsStorage sets.Set[string]
 	// mounts has the mounts that are under way or have yet to be undone, by workload.
 	mounts map[string]*mount
+	// scratchVolumes has the scratch volume that it last mounted for each workload.
+	scratchVolumes map[string]string
+	// lostClass is a StorageClass whose volumes return errors on this machine, or "". No reboot changes it.
+	lostClass string
 	// failedProbes has the pods that are not Ready because its container runtime has hung.
 	failedProbes sets.Set[types.UID]
 	// pluginDown is true while no node plugin is registered with its kubelet. No reboot changes it.
@@ -273,7 +282,9 @@ func (m *machine) volumesInUse() (inUse []v1.UniqueVolumeName) {
 
 	for name := range names {
 		if needsAttachment(name) {
-			inUse = append(inUse, uniqueName(name))
+			for _, mounted := range m.withScratchVolume(name) {
+				inUse = append(inUse, uniqueName(mounted))
+			}
 		}
 	}
 	if m.neverUnmounts != "" && !slices.Contains(inUse, m.neverUnmounts) {
@@ -339,7 +350,7 @@ func (w *world) startPod(m *machine, node *v1.Node, pod *v1.Pod) {
 		w.failSecretMount(pod)
 	case m.startError != startError{} && w.canMount(m, workload):
 		w.failStart(m, pod)
-	case !mustLeave(pod, node) && w.canMount(m, workload) && w.mountVolume(m, pod):
+	case !mustLeave(pod, node) && w.canMount(m, workload) && w.mountScratchVolume(m, pod) && w.mountVolume(m, pod):
 		m.runs[workload] = pod.UID
 		w.reportVolumesInUse(m)
 		w.editPod(pod.Name, func(pod *v1.Pod) { w.startContainers(pod); pod.Status.VolumeHealth = nil })
@@ -382,7 +393,12 @@ func (w *world) reportVolumeHealth(m *machine, pod *v1.Pod) {
 		reported = pod.Status.VolumeHealth[0].HealthConditions
 	}
 	if !slices.Equal(reported, entry.HealthConditions) {
-		w.editPod(pod.Name, func(pod *v1.Pod) { pod.Status.VolumeHealth = []v1.PodVolumeHealth{entry} })
+		entries := []v1.PodVolumeHealth{entry}
+		if usesScratchVolume(pod) {
+			entry.Name = scratchVolumeName
+			entries = append(entries, entry)
+		}
+		w.editPod(pod.Name, func(pod *v1.Pod) { pod.Status.VolumeHealth = entries })
 	}
 }
 

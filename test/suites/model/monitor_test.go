@@ -53,7 +53,8 @@ type monitor struct {
 }
 
 type monitoredMount struct {
-	handle  volume.Handle
+	// handles has that of the workload's volume, and then that of its scratch volume if it has one.
+	handles []volume.Handle
 	checkAt time.Time
 	// failedOnce is true if the last check has returned an error.
 	failedOnce bool
@@ -158,7 +159,11 @@ func (mon *monitor) listMounts() {
 	for workload := range mon.m.runs {
 		driver, id := mon.w.csiVolumeOf(workload)
 		if mon.mounts[workload] == nil && mon.drivers.Has(driver) {
-			mon.mounts[workload] = &monitoredMount{handle: mon.drivers.Join(driver, id), checkAt: time.Now()}
+			handles := []volume.Handle{mon.drivers.Join(driver, id)}
+			if scratch := mon.m.scratchVolumes[workload]; scratch != "" {
+				handles = append(handles, mon.drivers.Join(driver, scratch))
+			}
+			mon.mounts[workload] = &monitoredMount{handles: handles, checkAt: time.Now()}
 			mon.leaving.Delete(workload)
 		}
 	}
@@ -180,7 +185,7 @@ func (w *world) csiVolumeOf(workload string) (driver, id string) {
 // noteUnmount drops a volume from the report. That is not a recovery.
 func (mon *monitor) noteUnmount(workload string) {
 	if mount := mon.mounts[workload]; mount.reason != "" {
-		mon.inherited.Insert(mount.handle)
+		mon.inherited.Insert(mount.handles...)
 	}
 
 	delete(mon.mounts, workload)
@@ -215,11 +220,13 @@ func (mon *monitor) check(workload string, mount *monitoredMount) {
 	now := time.Now()
 	switch reason := mon.w.probeMount(mon.m, workload); {
 	case reason == "":
-		if mount.reason != "" || mon.inherited.Has(mount.handle) {
-			mon.recoveredAt[mount.handle] = now
-			mon.inherited.Delete(mount.handle)
+		for _, handle := range mount.handles {
+			if mount.reason != "" || mon.inherited.Has(handle) {
+				mon.recoveredAt[handle] = now
+				mon.inherited.Delete(handle)
+			}
 		}
-		*mount = monitoredMount{handle: mount.handle, checkAt: now.Add(nodemonitor.DefaultInterval)}
+		*mount = monitoredMount{handles: mount.handles, checkAt: now.Add(nodemonitor.DefaultInterval)}
 
 	case reason == nodemonitor.ReasonNotResponding:
 		// The check that began at checkAt still hangs. An earlier error stays the reason.
@@ -284,10 +291,14 @@ func (mon *monitor) findLeftover(handle volume.Handle) string {
 func (mon *monitor) volumes() (entries []volume.VolumeReport) {
 	failing := map[volume.Handle]*volume.Condition{}
 	for workload, mount := range mon.mounts {
-		if mount.reason != "" {
-			onDisk := needsAttachment(workload)
-			failing[mount.handle] = &volume.Condition{Kind: volume.Inaccessible, Reason: mount.reason, OnDisk: onDisk, OnNetwork: !onDisk}
-			delete(mon.recoveredAt, mount.handle)
+		if mount.reason == "" {
+			continue
+		}
+
+		onDisk := needsAttachment(workload)
+		for _, handle := range mount.handles {
+			failing[handle] = &volume.Condition{Kind: volume.Inaccessible, Reason: mount.reason, OnDisk: onDisk, OnNetwork: !onDisk}
+			delete(mon.recoveredAt, handle)
 		}
 	}
 	if len(failing) == 0 && len(mon.recoveredAt) == 0 {
@@ -310,7 +321,9 @@ func (mon *monitor) disks() []string {
 	ids := sets.New(mon.written.Disks...)
 	for workload, mount := range mon.mounts {
 		if needsAttachment(workload) {
-			ids.Insert(volume.DiskID(mon.drivers.Split(mount.handle)))
+			for _, handle := range mount.handles {
+				ids.Insert(volume.DiskID(mon.drivers.Split(handle)))
+			}
 		}
 	}
 	return sets.List(ids)

@@ -54,6 +54,7 @@ func (w *world) addMachine(registered time.Time) *machine {
 		cords: max(1, w.cords), deadOutlets: sets.New[string](), runs: map[string]types.UID{}, broken: sets.New[string](),
 		bridge: fmt.Sprint("198.51.100.", i+1), fenced: sets.New[string](), quick: w.quickKubelets,
 		mounts: map[string]*mount{}, awaitsStorage: sets.New[string](), failedProbes: sets.New[types.UID](),
+		scratchVolumes: map[string]string{},
 	}
 	m.labels, m.providerID = w.roles.labelsOf(m.name), cmp.Or(w.platform, "test")+"://"+m.name
 	w.machines = append(w.machines, m)

@@ -69,9 +69,12 @@ func (w *world) obstaclesOfDetach(template *v1.Pod) []obstacle {
 // obstaclesOfStorage finds an outage of the whole storage, once it has broken the mounts of a workload's driver on
 // several nodes. On one node alone, it cannot be told from a lost path.
 func (w *world) obstaclesOfStorage(workload string) []obstacle {
-	hasSameDriver := func(other string) bool { return needsAttachment(other) == needsAttachment(workload) }
 	struck := slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool {
-		return !m.responds() || !slices.ContainsFunc(m.awaitsStorage.UnsortedList(), hasSameDriver)
+		// A StorageClass that only some nodes have lost is no such outage, since its pods can move.
+		showsOutage := func(other string) bool {
+			return needsAttachment(other) == needsAttachment(workload) && !w.hasLostClassOf(m, other)
+		}
+		return !m.responds() || !slices.ContainsFunc(m.awaitsStorage.UnsortedList(), showsOutage)
 	})
 
 	switch {

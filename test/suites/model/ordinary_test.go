@@ -31,6 +31,7 @@ type day struct {
 	gracefulShutdown bool
 	// mountTimeout is that of all StorageClasses, or 0.
 	mountTimeout time.Duration
+	neighbours   neighbours
 }
 
 // ordinaryEvent returns when its tool has finished, or its hiccup is over.
@@ -96,11 +97,16 @@ func playDay(t *testing.T, seed uint64, protection string, totals map[string]int
 	s := d.drawSetup(protection)
 	testsPower := !h.oneIn(4)
 	events := drawEvents(h.about("events"))
+	events = append(events, d.drawNeighboursAndTheirEvents(s.nodes)...)
 
 	play(t, s, func(w *world) {
 		if testsPower && !w.noPower {
 			w.testPower(w.lastMachine().name, true)
 		}
+		w.do(func() {
+			w.probeFailsAfter = h.about("probe").drawProbeTime()
+			d.neighbours.addTo(w)
+		})
 		w.spreadRenewals()
 
 		d.play(events)
@@ -128,6 +134,24 @@ func drawEvents(h *history) []plannedEvent {
 		events[i] = plannedEvent{name: name, play: draw(eventDraw{h.about(i), long}), pause: h.seconds(1, 30)}
 	}
 	return events
+}
+
+// drawNeighboursAndTheirEvents draws apart from the day's own numbers, so that a seed keeps its events.
+func (d *day) drawNeighboursAndTheirEvents(nodes int) []plannedEvent {
+	inUse := firstNodes(min(5, nodes))
+	d.neighbours = d.about("neighbours").drawNeighbours(inUse)
+
+	// Before a drain, a user gives each member a node of its own.
+	sizes := slices.DeleteFunc([]int{2, 3, 5}, func(size int) bool { return size > nodes })
+	if h := d.about("members"); h.oneIn(2) {
+		d.neighbours.membersOn = h.drawMembers(oneOf(h, sizes...), inUse)
+	}
+
+	h := d.about("second class")
+	if len(d.neighbours.archivesOn) == 0 || !h.oneIn(3) {
+		return nil
+	}
+	return []plannedEvent{{name: "an outage of one StorageClass", play: drawClassOutage(eventDraw{h, true}), pause: time.Second}}
 }
 
 func (d *day) drawSetup(protection string) setup {
@@ -199,7 +223,7 @@ func drawTenants(h *history) func(*world) {
 		}
 		if archiveOn != "" {
 			w.inNamespace("records", func() { w.addWorkload(archiveWorkload, archiveOn, blockDriver) })
-			w.setClass(archiveWorkload, "archive")
+			w.setClass(archiveWorkload, archiveClass)
 		}
 	}
 }
@@ -209,22 +233,33 @@ func (d *day) play(events []plannedEvent) {
 
 	var endedAt time.Time
 	for _, event := range events {
-		d.spreadPeers()
+		d.do(func() { d.neighbours.addJobsTo(d.world) })
+		d.await("all pods run before "+event.name, podsReturnWithin, d.allRun)
+
 		d.logf("EVENT %s", event.name)
-		d.do(func() { d.beginEvent(event.name) })
+		d.do(func() { d.currentEvent = event.name })
 		event.play(d)
 		endedAt = time.Now()
 
 		d.await("all kubelets report after "+event.name, stepTimeout, d.allReport)
-		d.await("all pods are Ready after "+event.name, podsReturnWithin, d.allAreReady)
+		d.do(d.hastenJobs)
+		d.await("all pods are Ready after "+event.name, podsReturnWithin, func() bool {
+			d.restartCutOffPods()
+			return d.allAreReady()
+		})
 		d.run(event.pause)
-		d.do(d.checkLosses)
 	}
 
 	d.run(timersEndWithin - time.Since(endedAt))
 	d.await("all pods are still Ready", 0, d.allAreReady)
 	d.awaitEndOfHolds()
-	d.do(d.checkLosses)
+}
+
+// hastenJobs lets each Job complete once it has worked for as long as a late eviction may take.
+func (w *world) hastenJobs() {
+	for _, j := range w.jobs {
+		j.left = min(j.left, visibleWithin)
+	}
 }
 
 // allAreReady reports whether each Job has ended, and each other workload runs and is Ready.
@@ -260,12 +295,20 @@ func (w *world) spreadPeers() {
 				}
 				if w.findNodeWithoutPeer(w.templateOf(name)) != "" {
 					w.terminatePodOf(name)
+					return false
 				}
-				return false
+				if !w.keepsQuorumWithout(w.pods[name].Spec.NodeName, peers) {
+					return false
+				}
 			}
 			return true
 		})
 	}
+}
+
+func (w *world) keepsQuorumWithout(node string, peers []string) bool {
+	others := slices.DeleteFunc(slices.Clone(peers), func(name string) bool { return w.pods[name].Spec.NodeName == node })
+	return 2*len(others) > len(peers)
 }
 
 // members returns the machines that have a Node.

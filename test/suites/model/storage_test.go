@@ -27,6 +27,8 @@ type storage struct {
 	blocked sets.Set[string]
 	// shares are the volumes whose unpublish does nothing.
 	shares sets.Set[string]
+	// ignores is a node for which no call of a fence is answered, or nil.
+	ignores *machine
 	// fences counts the calls that took a volume from a pod.
 	fences int
 }
@@ -114,16 +116,35 @@ func (s *storage) ControllerPublishVolume(_ context.Context, r *csi.ControllerPu
 	return &csi.ControllerPublishVolumeResponse{}, nil
 }
 
-func (s *storage) ControllerUnpublishVolume(_ context.Context, r *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
+func (s *storage) ControllerUnpublishVolume(ctx context.Context, r *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
+	if err := s.hangIf(ctx, func(ignored *machine) bool { return ignored.name == r.NodeId }); err != nil {
+		return nil, err
+	}
+
 	s.revoke(func() { s.published.Delete(publication{r.VolumeId, r.NodeId}) })
 	return &csi.ControllerUnpublishVolumeResponse{}, nil
 }
 
-func (s *storage) Fence(_ context.Context, r csiaddons.Request) error {
+// hangIf waits until the caller gives up, if a call is about the node that the storage ignores.
+func (s *storage) hangIf(ctx context.Context, isAbout func(*machine) bool) error {
+	var hangs bool
+	s.w.do(func() { hangs = s.ignores != nil && isAbout(s.ignores) })
+	if !hangs {
+		return nil
+	}
+
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func (s *storage) Fence(ctx context.Context, r csiaddons.Request) error {
 	if err := s.checkQuorum(); err != nil {
 		return err
 	}
 	for _, c := range r.CIDRs {
+		if err := s.hangIf(ctx, func(ignored *machine) bool { return c.CIDR == ignored.address+"/32" }); err != nil {
+			return err
+		}
 		s.revoke(func() { s.blocked.Insert(c.CIDR) })
 	}
 	return nil

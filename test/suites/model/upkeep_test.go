@@ -53,7 +53,7 @@ func drawNewPod(e eventDraw) func(*day, *machine) string {
 // isPlain reports whether a workload is the only pod of its controller, and loses nothing by a restart.
 func (w *world) isPlain(workload string) bool {
 	template := w.templateOf(workload)
-	return template.OwnerReferences[0].Name == workload && !runsToCompletion(template) && !hasEphemeralVolume(template)
+	return template.OwnerReferences[0].Name == workload && !isLeftToKubernetes(template) && !usesScratchVolume(template)
 }
 
 // restartPlainPod is a user who deletes a pod on a machine. It returns the workload, or "" if there is none.
@@ -184,6 +184,39 @@ func (w *world) pauseDrivers(paused bool) {
 			delete(driver.Annotations, volume.AnnotationPaused)
 			if paused {
 				metav1.SetMetaDataAnnotation(&driver.ObjectMeta, volume.AnnotationPaused, "upgrade")
+			}
+		})
+	}
+}
+
+// drawClassOutage lets archiveClass return errors on some nodes or on all, as while one pool of an array is offline.
+// The pods of that class may leave those nodes. All other pods must stay.
+func drawClassOutage(e eventDraw) ordinaryEvent {
+	order := e.order()
+	count := oneOf(e.history, 1, 2, 2, mostMachines)
+	lasts := e.duration(5, 20, 200)
+
+	return func(d *day) {
+		machines := d.inOrder(order)
+		machines = machines[:min(count, len(machines))]
+
+		d.do(func() {
+			for _, m := range machines {
+				d.logf("%s loses the class %s for %v", m.name, archiveClass, lasts)
+				m.lostClass = archiveClass
+				d.allow(&cost{
+					name: "lostClass", machine: m, from: time.Now().Add(errorsCostAfter), until: time.Now().Add(lasts),
+					covers: func(i intervention) bool {
+						return i.machine == m && i.workload != "" && d.classOf(i.workload) == archiveClass
+					},
+				})
+			}
+		})
+		d.run(lasts)
+
+		d.do(func() {
+			for _, m := range machines {
+				m.lostClass = ""
 			}
 		})
 	}

@@ -19,9 +19,10 @@ type uptime struct {
 	// writes is true while a pod runs with a mount that works. For runs, its node must also reach the API server.
 	writes, runs map[string][]bool
 	exemptions   map[string][]exemption
-	// destroyed has the workloads whose Job has failed, or whose ephemeral volume was deleted. The value is true if
-	// their node had failed before.
-	destroyed map[string]bool
+	// destroyed has the excuse for each pod of a workload that has taken a Job, a volume or its own data along.
+	destroyed map[string][]exemption
+	// objections has what ha-sidecar has done to such pods before Kubernetes, whatever Kubernetes alone does later.
+	objections []string
 	// keptItsPod is true if optedOutPod was never deleted.
 	keptItsPod bool
 	// pager has judged the alerts. It is nil for a run with Kubernetes alone.
@@ -32,12 +33,13 @@ type uptime struct {
 func newUptime() uptime {
 	return uptime{
 		writes: map[string][]bool{}, runs: map[string][]bool{}, exemptions: map[string][]exemption{},
-		destroyed: map[string]bool{},
+		destroyed: map[string][]exemption{},
 	}
 }
 
 func (u *uptime) observe(c *causes) {
 	c.noteStrikes()
+	c.noteDetaches()
 
 	for _, template := range c.allWorkloads() {
 		name := template.Name
@@ -53,10 +55,19 @@ func (u *uptime) observe(c *causes) {
 		u.exemptions[name] = append(u.exemptions[name], c.exemptionOf(name))
 	}
 
-	for _, name := range slices.Concat(c.failedJobs, c.deletedVolumes) {
-		if _, known := u.destroyed[name]; !known {
-			u.destroyed[name] = c.wasStruck(name)
+	for _, lost := range c.forfeits.collect() {
+		name := workloadOf(lost.pod)
+		if usesScratchVolume(lost.pod) && c.hasFailedLately(name) {
+			lost.excuse = scratchVolumeMoves
 		}
+		u.destroyed[name] = append(u.destroyed[name], lost.excuse)
+	}
+}
+
+func (u *uptime) judgeIntervention(c *causes, i intervention) {
+	if objection := c.forfeits.objectTo(i); objection != "" {
+		c.logf("THE JUDGE OBJECTS: %s", objection)
+		u.objections = append(u.objections, objection)
 	}
 }
 
@@ -101,20 +112,21 @@ func (u uptime) judge(alone uptime, pod string) (losses []int, used sets.Set[exe
 	return losses, used
 }
 
-// judgeDestroyed returns the workloads that lose their Job or their ephemeral volume only with ha-sidecar.
-func (u uptime) judgeDestroyed(alone uptime) (rejected, excused []string) {
+// judgeDestroyed returns the workloads that lose more pods than with Kubernetes alone, and have no excuse for that.
+// It also returns the excuse of each other pod that is lost only with ha-sidecar.
+func (u uptime) judgeDestroyed(alone uptime) (rejected []string, used []exemption) {
 	for _, name := range slices.Sorted(maps.Keys(u.destroyed)) {
-		if _, alsoAlone := alone.destroyed[name]; alsoAlone {
-			continue
-		}
+		// The losses without an excuse sort first, so those of Kubernetes alone are set against them.
+		excuses := slices.Sorted(slices.Values(u.destroyed[name]))
+		further := excuses[min(len(excuses), len(alone.destroyed[name])):]
 
-		if nodeHadFailed := u.destroyed[name]; nodeHadFailed {
-			excused = append(excused, name)
-		} else {
+		if slices.Contains(further, "") {
 			rejected = append(rejected, name)
+		} else {
+			used = append(used, further...)
 		}
 	}
-	return rejected, excused
+	return rejected, used
 }
 
 // addComparison adds the downtimes of a history to the totals, and counts the history for each exemption that it needed.
@@ -126,10 +138,12 @@ func addComparison(totals map[string]int, with, alone uptime) {
 	totals["secondsDownOrCutOffAlone"] += countFalse(alone.runs)
 	with.pager.addOutagesTo(totals, "pairedHistories/")
 
-	needed := sets.New[exemption]()
-	if _, excused := with.judgeDestroyed(alone); len(excused) > 0 {
-		needed.Insert(endsWithItsPod)
+	_, excuses := with.judgeDestroyed(alone)
+	for _, e := range excuses {
+		totals["podsLost/"+string(e)]++
 	}
+
+	needed := sets.New(excuses...)
 	for pod := range with.writes {
 		_, used := with.judge(alone, pod)
 		needed = needed.Union(used)
@@ -145,7 +159,10 @@ func (e exemption) total() string { return "exemption/" + string(e) }
 
 // newExemptionTotals has a zero for each exemption, so that one that is never used is printed too.
 func newExemptionTotals() map[string]int {
-	totals := map[string]int{lowerOrdinalIsDown.total(): 0, newNodeFails.total(): 0, endsWithItsPod.total(): 0}
+	totals := map[string]int{}
+	for _, e := range []exemption{lowerOrdinalIsDown, newNodeFails, offByTheHistory, offForANeighbour, scratchVolumeMoves} {
+		totals[e.total()] = 0
+	}
 	for _, e := range directExemptions {
 		totals[e.name.total()] = 0
 	}

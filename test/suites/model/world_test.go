@@ -263,7 +263,7 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 			unwantedSince: map[types.UID]time.Time{}, unwanted: map[string]bool{}, ownFaults: map[string]ownFault{},
 			slowMounts: map[string]slowMount{}, toleratedAt: map[types.UID]time.Time{}, workloadNamespace: namespace,
 			unconfirmedOffs: map[string]offState{}, deniedEvictions: sets.New[types.UID](), keepable: sets.New[types.UID](),
-			fragileWorkloads: fragileWorkloads{hadQuorumAt: map[string]time.Time{}, probeFailsAfter: defaultProbeFailsAfter},
+			fragileWorkloads: newFragileWorkloads(),
 		}
 		w.storage, w.api.Special = newStorage(w), w.serveSpecially
 		if s.olderSidecar {
