@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test-all, compat, guards, faults, outage, failures, test-real, test-chaos, conformance, lint-upstream]
+        target: [test-all, compat, guards, faults, histories, outage, failures, test-real, test-chaos, conformance, lint-upstream]
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     steps:
