@@ -24,8 +24,13 @@ const module = "github.com/ha-sidecar/ha-sidecar"
 // defaults_test.go checks that the old value still applies when it is set.
 var (
 	changedAPI = map[string]string{
-		"pkg/networkfence.Config.RequireAddresses": "the addresses are now always required, and the library's page never had this package",
-		"pkg/status.MoveLosesWrites":               "the power fence now spares such a machine, so the warning is gone; the library's page never had this package",
+		"pkg/networkfence.Config.RequireAddresses":    "the addresses are now always required, and the library's page never had this package",
+		"pkg/failover.(*Controller).HasFailedEarlier": oneLimit,
+		"pkg/failover.(*Controller).IsParked":         oneLimit,
+		"pkg/failover.Memory.Breakers":                oneLimit,
+		"pkg/powerfence.Config.HasFailedEarlier":      oneLimit,
+		"pkg/powerfence.Config.IsParked":              oneLimit,
+		"pkg/status.MoveLosesWrites":                  "the power fence now spares such a machine, so the warning is gone; the library's page never had this package",
 	}
 	changedFlags = map[string]string{
 		"require-proof":            untestedFence,
@@ -36,7 +41,10 @@ var (
 	}
 )
 
-const untestedFence = "a fence that has not passed its test may allow two writers"
+const (
+	untestedFence = "a fence that has not passed its test may allow two writers"
+	oneLimit      = "the plan alone counts the failing nodes, by StorageClass; the library's page never had this package"
+)
 
 func output(t *testing.T, dir, program string, args ...string) string {
 	t.Helper()
