@@ -74,7 +74,8 @@
 // TestRandomFaults plays random histories. TestVariants plays shorter ones several times, each time with one thing
 // added, and compares the outcomes. TestUntidyHistories also breaks what a fence needs, and judges the answers of
 // status. TestNeverWorseThanKubernetesAlone plays each history twice. TestOrdinaryDaysCostNothing plays each day with
-// each protection. TestSecondFailures plays a failure after another one, and in an untouched cluster.
+// each protection. TestSecondFailures plays a failure after another one, and in an untouched cluster. Each of its seeds
+// has a second history, in which something stays on the first node.
 // TestOnCall leaves a failure unattended, judges the pager, and then follows status. TestCarelessUsers leaves out
 // whatever a user can leave out, and allows no second writer and no loss.
 // For all of them, -histories=N plays more, and -first=SEED -histories=1 plays one again.

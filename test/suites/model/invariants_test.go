@@ -83,7 +83,7 @@ func (w *world) mayStayBound(pod *v1.Pod) bool {
 func (w *world) findObjection(name string) string {
 	node, failing := w.nodes[name], 0
 	for _, m := range w.machines {
-		if w.isFailing(m) && !w.hadTimeToReturn(m, name) && !w.hasLimitOfSilentNodes(m) {
+		if w.isFailing(m) && !w.hadTimeToReturn(m, name) && !w.hasLimitOfSilentNodes(m) && !w.failedApartFrom(m, name) {
 			failing++
 		}
 	}
@@ -118,6 +118,30 @@ func (w *world) isFailing(m *machine) bool {
 		return true
 	}
 	return !nodestate.Reported(node).Ready() && time.Since(node.Status.Conditions[0].LastTransitionTime.Time) > w.lag["nodes"]
+}
+
+// failuresCountTogetherFor is how far apart two failures may be to count against one limit.
+const failuresCountTogetherFor = 2 * time.Minute
+
+// failedApartFrom reports whether a machine has failed well before another node, and was within the limit then.
+func (w *world) failedApartFrom(m *machine, node string) bool {
+	if w.nodes[node] == nil {
+		return false
+	}
+
+	// Each failure can be dated only to within one renewal.
+	later := w.machine(node)
+	if later.renewed.Sub(m.renewed) < failuresCountTogetherFor-renewInterval {
+		return false
+	}
+
+	together := 0
+	for _, other := range w.machines {
+		if other != later && w.isFailing(other) && other.renewed.Sub(m.renewed).Abs() < failuresCountTogetherFor-renewInterval {
+			together++
+		}
+	}
+	return together <= w.limit()
 }
 
 func (w *world) checkNodeChange(old, node *v1.Node) {
