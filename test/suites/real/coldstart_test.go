@@ -103,10 +103,22 @@ func (c cluster) startEphemeral(tw twin) *workload {
 func (c cluster) startPeers(tw twin, firstPort int) []*workload {
 	c.t.Helper()
 	template := c.peerTemplate(tw, firstPort)
+	c.createOrderedSet(template, 2)
+
+	members := []*workload{c.follow(template.Name+"-0", tw.node), c.follow(template.Name+"-1", tw.node)}
+	for _, w := range members {
+		w.awaitLog("joined")
+	}
+	return members
+}
+
+// createOrderedSet creates an OrderedReady StatefulSet with a claim for each member.
+func (c cluster) createOrderedSet(template v1.PodTemplateSpec, members int32) {
+	c.t.Helper()
 	_, err := c.Client.AppsV1().StatefulSets(rig.Namespace).Create(c.ctx, &appsv1.StatefulSet{
 		ObjectMeta: metav1.ObjectMeta{Name: template.Name},
 		Spec: appsv1.StatefulSetSpec{
-			Replicas:             new(int32(2)),
+			Replicas:             &members,
 			PodManagementPolicy:  appsv1.OrderedReadyPodManagement,
 			Selector:             &metav1.LabelSelector{MatchLabels: template.Labels},
 			Template:             template,
@@ -114,12 +126,6 @@ func (c cluster) startPeers(tw twin, firstPort int) []*workload {
 		},
 	}, metav1.CreateOptions{})
 	c.must(err)
-
-	members := []*workload{c.follow(template.Name+"-0", tw.node), c.follow(template.Name+"-1", tw.node)}
-	for _, w := range members {
-		w.awaitLog("joined")
-	}
-	return members
 }
 
 // peerTemplate returns a pod that runs peerScript. It uses its node's network, because the cluster has no DNS.

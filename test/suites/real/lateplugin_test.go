@@ -53,7 +53,7 @@ func TestMountsOfJobsWaitForALateNodePlugin(t *testing.T) {
 
 	var all []*workload
 	for _, tw := range allTwins {
-		all = append(all, c.startJob(tw))
+		all = append(all, c.startJobOnExport(tw))
 	}
 	for _, w := range all {
 		w.awaitEvent(w.pod.Name, "FailedMount", "not found in the list of registered CSI drivers")
@@ -64,6 +64,7 @@ func TestMountsOfJobsWaitForALateNodePlugin(t *testing.T) {
 
 	for _, w := range all {
 		w.wantJobSucceeds()
+		w.wantWrittenByFirstPod()
 	}
 	c.wantSamePods(all)
 	c.wantNothingFenced(began)
@@ -89,14 +90,19 @@ func (c cluster) selectPluginNodes(selector string) {
 	c.kubectl("patch", "daemonset", rig.InstalledRelease+"-node", "--namespace="+rig.SidecarNamespace, "--type=merge", "--patch="+patch)
 }
 
-// startJob starts a Job without retries, whose pod writes its UID to an export.
-func (c cluster) startJob(tw twin) *workload {
+// startJobOnExport starts a Job whose pod writes its UID to an export.
+func (c cluster) startJobOnExport(tw twin) *workload {
 	c.t.Helper()
 	template := tw.template("job")
-	template.Spec.RestartPolicy = v1.RestartPolicyNever
 	template.Spec.Containers[0].Command = []string{"sh", "-c", "printf $POD_UID >$FILE"}
 	c.newExport(template.Name)
+	return c.startJob(template, tw.node)
+}
 
+// startJob starts a Job without retries, whose pod must be scheduled to node.
+func (c cluster) startJob(template v1.PodTemplateSpec, node string) *workload {
+	c.t.Helper()
+	template.Spec.RestartPolicy = v1.RestartPolicyNever
 	_, err := c.Client.BatchV1().Jobs(rig.Namespace).Create(c.ctx, &batchv1.Job{
 		ObjectMeta: metav1.ObjectMeta{Name: template.Name},
 		Spec:       batchv1.JobSpec{BackoffLimit: new(int32(0)), Template: template},
@@ -108,10 +114,10 @@ func (c cluster) startJob(tw twin) *workload {
 		pods, err = c.Client.CoreV1().Pods(rig.Namespace).List(c.ctx, metav1.ListOptions{LabelSelector: labels.FormatLabels(template.Labels)})
 		return err == nil && len(pods.Items) > 0
 	})
-	return c.follow(pods.Items[0].Name, tw.node)
+	return c.follow(pods.Items[0].Name, node)
 }
 
-// wantJobSucceeds waits until the Job has ended. Its first pod must have done the work.
+// wantJobSucceeds waits until the Job has ended. No pod of it may have failed.
 func (w *workload) wantJobSucceeds() {
 	w.t.Helper()
 	w.await("Job "+w.name+" has ended", func() bool { return len(w.Events(w.name, "Completed", "BackoffLimitExceeded")) > 0 })
@@ -121,7 +127,10 @@ func (w *workload) wantJobSucceeds() {
 	if job.Status.Succeeded != 1 || job.Status.Failed != 0 {
 		w.t.Errorf("Job %s has %d pods that succeeded and %d that failed, want 1 and 0", w.name, job.Status.Succeeded, job.Status.Failed)
 	}
+}
 
+func (w *workload) wantWrittenByFirstPod() {
+	w.t.Helper()
 	if content, err := w.VolumeFile(w.pv.Name, "file"); string(content) != string(w.pod.UID) {
 		w.t.Errorf("the volume of %s has %q, want the UID of its first pod: %v", w.name, content, err)
 	}

@@ -27,6 +27,8 @@ const (
 	mountTimeout = time.Minute
 	// pluginControl is the flag of the node plugins that nodePlugin needs.
 	pluginControl = "--control=unix:///storage/$(NODE_NAME).sock"
+	// controllerControl is the flag of the driver's only controller that controllerPlugin needs.
+	controllerControl = "--control=unix:///storage/controller.sock"
 )
 
 // twin is one of several equal workloads that meet the same fault. Twins differ in what ha-sidecar may do to them.
@@ -41,6 +43,8 @@ var (
 	withTimeout = twin{name: "timeout", node: home, annotations: map[string]string{volume.AnnotationMountTimeout: mountTimeout.String()}}
 	// optedOut shows what Kubernetes does alone. It has a node of its own, because it could veto a fence of home.
 	optedOut = twin{name: "opted-out", node: spare, annotations: map[string]string{volume.ScopeKey: "disabled"}}
+	// optedOutOnHome is for the faults of one node. It vetoes nothing where the fence takes single volumes away.
+	optedOutOnHome = twin{name: optedOut.name, node: home, annotations: optedOut.annotations}
 
 	allTwins = []twin{covered, withTimeout, optedOut}
 )
@@ -55,20 +59,21 @@ func (tw twin) template(kind string) v1.PodTemplateSpec {
 }
 
 // startTwinCluster starts three nodes with a storage fence, and with the default timers of Kubernetes and of failover.
-// faultLasts is added to the test's timeout.
-func startTwinCluster(t *testing.T, faultLasts time.Duration) cluster {
+// faultLasts is added to the test's timeout, and moreValues are set on the chart.
+func startTwinCluster(t *testing.T, faultLasts time.Duration, moreValues ...string) cluster {
 	t.Helper()
 	t.Parallel()
 
 	r := rig.StartTest(rig.Context(t, timeout), t, rig.Config{
 		Real: true, Dir: rig.TempDir(t), Nodes: 3, Replicas: 1,
 		FeatureGates:   "CSIVolumeHealth=false",
+		DriverArgs:     []string{controllerControl},
 		NodeDriverArgs: []string{pluginControl},
-		Values: append(rig.ReplicasAvoid(home, spare),
+		Values: slices.Concat(rig.ReplicasAvoid(home, spare), []string{
 			"failover.mode=enforce", "failover.fence=unpublish",
 			// A slow machine must not cost the leader its Lease, because the next leader would restart its timers.
 			"leaderElection.leaseDuration=60s", "leaderElection.renewDeadline=50s",
-		),
+		}, moreValues),
 	})
 	c := cluster{r, t, rig.Context(t, timeout+faultLasts)}
 	t.Cleanup(func() { rig.Check(t, rig.CheckExclusive(c.ledger())) })
@@ -83,7 +88,18 @@ func startTwinCluster(t *testing.T, faultLasts time.Duration) cluster {
 // nodePlugin returns a client that injects faults into the calls of a node's plugin.
 func (c cluster) nodePlugin(node string) *simctl.Client {
 	c.t.Helper()
-	plugin, err := simctl.Dial(filepath.Join(c.StateDir(), node+".sock"))
+	return c.dialPlugin(node)
+}
+
+// controllerPlugin returns a client that injects faults into the calls of the driver's controller.
+func (c cluster) controllerPlugin() *simctl.Client {
+	c.t.Helper()
+	return c.dialPlugin("controller")
+}
+
+func (c cluster) dialPlugin(name string) *simctl.Client {
+	c.t.Helper()
+	plugin, err := simctl.Dial(filepath.Join(c.StateDir(), name+".sock"))
 	c.must(err)
 
 	c.t.Cleanup(plugin.Close)
@@ -145,6 +161,26 @@ func (c cluster) startWorkingPod(class, node string) {
 	template := twin{name: "working", node: node}.template(class)
 	c.newVolume(template.Name, class)
 	c.startSet(template, node).awaitWrite()
+}
+
+// startControl starts a pod with a lasting claim on home. Its move shows that ha-sidecar has acted on that node.
+func (c cluster) startControl() *workload {
+	c.t.Helper()
+	template := covered.template("control")
+	c.newVolume(template.Name, twinClass)
+	return c.startSet(template, home)
+}
+
+// awaitMovedOffHome waits until the next pod writes on another node, with the data of this one.
+func (w *workload) awaitMovedOffHome() {
+	w.t.Helper()
+	writer := w.pod
+	w.awaitNextPod()
+	if w.pod.Spec.NodeName == home {
+		w.t.Fatalf("%s is on %s again", w.pod.Name, home)
+	}
+
+	w.awaitTakeOver(writer)
 }
 
 // awaitListedAsDown waits until the leader lists the covered pods among the workloads as down. That shows that it has
