@@ -28,6 +28,8 @@ const (
 	lowerOrdinalIsDown exemption = "lowerOrdinalIsDown"
 	// newNodeFails is for a pod that has left a failed node, and has been unlucky with the next one.
 	newNodeFails exemption = "newNodeFailsToo"
+	// jobEndsWithAReboot is for a Job on a node that the user reboots, because another pod waits for the end of its hold.
+	jobEndsWithAReboot exemption = "jobOrVolume/rebootedByTheUser"
 )
 
 // userActsAfter is how long a pod waits for something that only a user can do, before the history's user does it.
@@ -64,9 +66,9 @@ type causes struct {
 	// for the other deleted ones. cutOff has the boots that have lost a volume in that way.
 	detaches map[types.UID]bool
 	cutOff   sets.Set[boot]
-	// awaitsUserSince has when each node began to need a user, and rebootedByUser the nodes that are not back from that.
+	// awaitsUserSince has when each node began to need a user, and rebootedByUser the boots that the user began.
 	awaitsUserSince map[string]time.Time
-	rebootedByUser  sets.Set[string]
+	rebootedByUser  sets.Set[boot]
 	forfeits        *forfeits
 }
 
@@ -75,17 +77,13 @@ func newCauses(w *world) *causes {
 		world: w, faulty: sets.New[string](), deleted: sets.New[string](),
 		struckAt: map[string]time.Time{}, firstStruckOn: map[string]string{},
 		detaches: map[types.UID]bool{}, cutOff: sets.New[boot](),
-		awaitsUserSince: map[string]time.Time{}, rebootedByUser: sets.New[string](), forfeits: newForfeits(w),
+		awaitsUserSince: map[string]time.Time{}, rebootedByUser: sets.New[boot](), forfeits: newForfeits(w),
 	}
 }
 
 // runUser does what the manual asks of a user, once a node has needed that for userActsAfter. It must run each second.
 func (c *causes) runUser() {
 	for _, m := range c.machines {
-		if m.responds() {
-			c.rebootedByUser.Delete(m.name)
-		}
-
 		act := c.neededAction(m)
 		switch since, waits := c.awaitsUserSince[m.name]; {
 		case act == nil:
@@ -112,11 +110,16 @@ func (c *causes) neededAction(m *machine) func(*machine) {
 		return c.powerOn
 	case m.responds() && c.needsRebootAfterFence(m.name) && slices.ContainsFunc(c.workloads, isAwaited):
 		return func(m *machine) {
-			c.rebootedByUser.Insert(m.name)
 			c.reboot(m)
+			c.rebootedByUser.Insert(boot{m, m.boots})
 		}
 	}
 	return nil
+}
+
+// isInUsersReboot lasts until the kubelet has had the time to report the pods of the new boot.
+func (c *causes) isInUsersReboot(m *machine) bool {
+	return c.rebootedByUser.Has(boot{m, m.boots}) && time.Since(m.bootedAt) < renewInterval
 }
 
 // noteDetaches updates detaches and cutOff. It must run each second, before the attacher.
@@ -147,7 +150,7 @@ func (c *causes) fails(node string) bool {
 	}
 
 	ails := !m.responds() || m.flaps || m.shutdown != nil || len(m.broken) > 0
-	return ails && (c.faulty.Has(node) || c.rebootedByUser.Has(node))
+	return ails && (c.faulty.Has(node) || c.isInUsersReboot(m))
 }
 
 // failsFor reports whether a node fails, or has lost the StorageClass of a workload.

@@ -60,6 +60,9 @@ func (u *uptime) observe(c *causes) {
 		if usesScratchVolume(lost.pod) && c.hasFailedLately(name) {
 			lost.excuse = scratchVolumeMoves
 		}
+		if runsToCompletion(lost.pod) && c.isInUsersReboot(c.machine(lost.pod.Spec.NodeName)) {
+			lost.excuse = jobEndsWithAReboot
+		}
 		u.destroyed[name] = append(u.destroyed[name], lost.excuse)
 	}
 }
@@ -160,7 +163,7 @@ func (e exemption) total() string { return "exemption/" + string(e) }
 // newExemptionTotals has a zero for each exemption, so that one that is never used is printed too.
 func newExemptionTotals() map[string]int {
 	totals := map[string]int{}
-	for _, e := range []exemption{lowerOrdinalIsDown, newNodeFails, offByTheHistory, offForANeighbour, scratchVolumeMoves} {
+	for _, e := range []exemption{lowerOrdinalIsDown, newNodeFails, offByTheHistory, offForANeighbour, jobEndsWithAReboot, scratchVolumeMoves} {
 		totals[e.total()] = 0
 	}
 	for _, e := range directExemptions {
