@@ -61,6 +61,9 @@ type Driver struct {
 	// RepairsWithin is how long the storage may take to repair a volume that fails on a working node. A move that began
 	// sooner would be slower than that repair.
 	RepairsWithin time.Duration
+	// TolerationSetting names the setting that gives the storage's pods a toleration, as KEY:EFFECT, if the storage
+	// creates those pods itself and would undo an edit.
+	TolerationSetting string
 	// Run says what of the storage has run. Without it, only sources and manuals were read.
 	Run string
 }
@@ -128,6 +131,8 @@ var Drivers = []Driver{
 		Unpublish:     "reports a detach while the engine on an unreachable node still takes writes",
 		Loses:         "the writes that a cut-off node has acknowledged from its own replica",
 		TurnOn:        "set node-down-pod-deletion-policy to delete-both-statefulset-and-deployment-pod (docs/setup/longhorn.md)",
+
+		TolerationSetting: "Longhorn's setting taint-toleration",
 	},
 	{
 		Title: "LINSTOR", Names: []string{"linstor"}, Fence: NoFence, OnNodes: true, OwnFailover: "the HA controller of Piraeus",

@@ -98,7 +98,8 @@ func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
 	if version, ok := p.rookVersions[driver]; ok {
 		advice = append(advice, version.advice())
 	}
-	if known.OnNodes {
+	// The survey's problem names the setting of a storage that has one.
+	if known.OnNodes && known.TolerationSetting == "" {
 		advice = append(advice, "If the storage runs on these nodes, give its daemons the toleration {key: "+hold.Taint(volume.ClusterName).Key+", operator: Exists}, so that they can start on a held node.")
 	}
 	if known.Loses != "" && len(p.entries) > 0 {

@@ -58,7 +58,7 @@ func (s *Surveyor) checkDriverFencing() (problems []status.Problem) {
 		if !slices.ContainsFunc(pod.Spec.Containers, kube.EnablesFencing) {
 			continue
 		}
-		if s.cfg.Drivers.IsCluster() || s.isNodePlugin(pod) {
+		if s.cfg.Drivers.IsCluster() || s.driverOfPlugin(pod) != "" {
 			namespaces.Insert(pod.Namespace)
 		}
 	}

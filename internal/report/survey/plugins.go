@@ -2,6 +2,7 @@ package survey
 
 import (
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 
@@ -10,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
@@ -20,22 +22,28 @@ import (
 // checkPlugins finds the DaemonSets of node plugins that do not tolerate the hold. A held node needs its plugin
 // to unmount.
 func (s *Surveyor) checkPlugins() (problems []status.Problem) {
-	taint := hold.Taint(s.cfg.Drivers.Name())
-	intolerant := sets.New[string]()
+	// The value is the plugin's driver.
+	intolerant := map[string]string{}
 	for _, pod := range list[v1.Pod](s.pods) {
 		if !move.IsOwnedBy(pod, "DaemonSet") {
 			continue
 		}
-		if s.isNodePlugin(pod) && !hold.IsTolerated(pod, s.cfg.Drivers.Name()) {
-			intolerant.Insert(pod.Namespace + "/" + metav1.GetControllerOfNoCopy(pod).Name)
+		if driver := s.driverOfPlugin(pod); driver != "" && !hold.IsTolerated(pod, s.cfg.Drivers.Name()) {
+			intolerant[pod.Namespace+"/"+metav1.GetControllerOfNoCopy(pod).Name] = driver
 		}
 	}
 
-	for _, name := range sets.List(intolerant) {
+	taint := hold.Taint(s.cfg.Drivers.Name())
+	for _, name := range slices.Sorted(maps.Keys(intolerant)) {
+		remedy := fmt.Sprintf("add the toleration {key: %s, operator: Exists} to that DaemonSet", taint.Key)
+		if setting := catalog.DriverNamed(intolerant[name]).TolerationSetting; setting != "" {
+			remedy = fmt.Sprintf("add %s:%s to %s; that can wait for the next maintenance", taint.Key, taint.Effect, setting)
+		}
+
 		problems = append(problems, status.Problem{
 			Code: status.HoldNotTolerated, Warning: true,
 			Message: fmt.Sprintf("the node plugin in DaemonSet %s does not tolerate the hold, so its pod is not recreated on a held node", name),
-			Remedy:  fmt.Sprintf("add the toleration {key: %s, operator: Exists} to that DaemonSet", taint.Key),
+			Remedy:  remedy,
 		})
 	}
 	return append(problems, s.checkTiedPods()...)
@@ -77,23 +85,30 @@ func (s *Surveyor) checkTiedPods() (problems []status.Problem) {
 	return problems
 }
 
-// isNodePlugin recognizes a node plugin by a hostPath that is named after a watched driver, as is the convention. That
-// directory must be in the kubelet's directory plugins, or else the pod must also mount plugins_registry.
-func (s *Surveyor) isNodePlugin(pod *v1.Pod) bool {
+// driverOfPlugin returns the watched driver whose node plugin a pod is, or "". By convention, a plugin has a hostPath that
+// is named after its driver. That directory must be in the kubelet's directory plugins, or else the pod must also mount
+// plugins_registry.
+func (s *Surveyor) driverOfPlugin(pod *v1.Pod) string {
 	registers := false
-	named := false
+	named := ""
 	for i := range pod.Spec.Volumes {
 		if host := pod.Spec.Volumes[i].HostPath; host != nil {
 			parent, dir := path.Split(path.Clean(host.Path))
 			watched := s.cfg.Drivers.Has(dir)
 			isPluginDir := watched && path.Base(parent) == "plugins"
 			if isPluginDir && get[storagev1.CSIDriver](s.csiDrivers, dir) != nil {
-				return true
+				return dir
 			}
 
 			registers = registers || dir == "plugins_registry"
-			named = named || watched
+			if watched {
+				named = dir
+			}
 		}
 	}
-	return registers && named
+
+	if !registers {
+		return ""
+	}
+	return named
 }
