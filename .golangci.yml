@@ -59,6 +59,7 @@ linters:
         - {pattern: '^volume\.(ScopeKey|AnnotationNetworkFilesystem)$', msg: "ask move.Reader"}
         - {pattern: '^move\.(NamesDiskFilesystem|LooksLikeSharedDisk)$', msg: "ask move.Reader"}
         - {pattern: '^move\.Reader\.CheckScope$', msg: "ask Covers whether a pod is covered"}
+        - {pattern: '^move\.Reader\.(CheckOrdinals|CheckTerminatingVolumes)$', msg: "ask VetoesOn what keeps a node from being fenced"}
         - {pattern: '^v1\.CSIDriverSpec\.AttachRequired$', msg: "ask kube.AttachRequired"}
         - {pattern: '^v1\.(PodRunning|PodReady)$', pkg: '^k8s\.io/api/core/v1$', msg: "ask move how far the successor is"}
         - {pattern: '^(intstr\.(GetScaledValueFromIntOrPercent|GetValueFromIntOrPercent|IntOrString\.(IntValue|IntVal|StrVal))|(budget\.Domain|failover\.Brake|status\.Breaker)\.(Limit|SilentLimit))$', msg: "ask internal/moving/budget for the limit"}
@@ -158,6 +159,8 @@ linters:
       - {path: '^(pkg/failover/handlers|internal/report/(survey/annotations|dependency/drivers)|internal/cli/fencetest/(cleanup|scratch)|internal/fence/classfence/sort)\.go$', linters: [forbidigo], text: ask move.Reader}
       # These two need the reason why a pod is not covered.
       - {path: '^(internal/moving/move/|pkg/failover/reader\.go|internal/cli/confirmoff/preview\.go)|_test\.go$', linters: [forbidigo], text: ask Covers}
+      # The plan also asks whether one pod may move by itself.
+      - {path: '^(internal/moving/move/|pkg/failover/(vetoes|ways)\.go)|_test\.go$', linters: [forbidigo], text: ask VetoesOn}
       # inject reads manifests, and kri plays the kubelet.
       - {path: '^(internal/base/kube|internal/cli/inject|pkg/kri|test)/|_test\.go$', linters: [forbidigo], text: ask kube.AttachRequired}
       # hacontroller without a plan has no caches of claims and classes.

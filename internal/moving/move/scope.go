@@ -88,7 +88,7 @@ func (r Reader) checkDefaultScope(subject, namespace string) Objection {
 	return Objection{}
 }
 
-// CheckOwnScope objects to a pod that has itself opted out. Only such an opt-out keeps a machine from being switched off.
+// CheckOwnScope objects to a pod that has itself opted out. It ignores the namespace and the claims.
 func CheckOwnScope(pod *v1.Pod) Objection {
 	objection, _ := checkScopes("pod "+PodName(pod), scopeOf("the pod", pod))
 	return objection
