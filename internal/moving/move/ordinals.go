@@ -161,7 +161,7 @@ func (f Failure) awaitLowerOrdinal(pod, lower *v1.Pod) Finding {
 	return Finding{
 		Reason: NoSuccessor,
 		Detail: "the StatefulSet would create no successor of pod " + PodName(pod) + " until pod " + PodName(lower) + " is Ready (podManagementPolicy: OrderedReady)",
-		Remedy: "bring pod " + PodName(lower) + " back first; if it waits for its peers, repair node " + pod.Spec.NodeName + ", and delete none of these pods",
+		Remedy: "bring pod " + PodName(lower) + " back first; if it waits for its peers, repair node " + pod.Spec.NodeName + ", and leave these pods as they are",
 	}
 }
 
