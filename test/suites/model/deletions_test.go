@@ -106,6 +106,7 @@ func (w *world) evictForTaint(node *v1.Node) {
 func (w *world) evictAfterToleration(node *v1.Node) {
 	state := nodestate.Reported(node)
 	if state.Ready() {
+		w.removeTaints(node.Name, isConditionTaint)
 		return
 	}
 
@@ -124,19 +125,37 @@ func (w *world) evictAfterToleration(node *v1.Node) {
 	}
 	for _, pod := range w.podsOn(node.Name) {
 		if time.Since(w.toleratedAt[pod.UID]) >= defaultToleration && pod.DeletionTimestamp == nil && !kube.IsMirror(pod) {
+			w.showConditionTaint(node.Name, state)
 			w.noteEviction(pod, state)
 			w.editPod(pod.Name, func(pod *v1.Pod) { markDisrupted(pod); terminate(pod) })
 		}
 	}
 }
 
-// toleratesForEver reports whether the first toleration for the taint of a node that is not Ready has no time limit.
-func toleratesForEver(pod *v1.Pod, state nodestate.State) bool {
-	taint := v1.Taint{Key: v1.TaintNodeNotReady, Effect: v1.TaintEffectNoExecute}
+// conditionTaint returns the taint for which Kubernetes evicts the pods of a node that is not Ready.
+func conditionTaint(state nodestate.State) v1.Taint {
+	taint := v1.Taint{Key: v1.TaintNodeNotReady, Effect: v1.TaintEffectNoExecute, TimeAdded: new(metav1.NewTime(state.Since))}
 	if state.Unknown() {
 		taint.Key = v1.TaintNodeUnreachable
 	}
+	return taint
+}
 
+func isConditionTaint(taint v1.Taint) bool {
+	return taint.Effect == v1.TaintEffectNoExecute && (taint.Key == v1.TaintNodeNotReady || taint.Key == v1.TaintNodeUnreachable)
+}
+
+// showConditionTaint sets that taint only with the first eviction. Most pods of the model lack the default tolerations,
+// so an earlier taint would tell ha-sidecar that they are evicted at once.
+func (w *world) showConditionTaint(name string, state nodestate.State) {
+	if !slices.ContainsFunc(w.nodes[name].Spec.Taints, isConditionTaint) {
+		w.editNode(name, func(node *v1.Node) { node.Spec.Taints = append(node.Spec.Taints, conditionTaint(state)) })
+	}
+}
+
+// toleratesForEver reports whether the first toleration for the taint of a node that is not Ready has no time limit.
+func toleratesForEver(pod *v1.Pod, state nodestate.State) bool {
+	taint := conditionTaint(state)
 	i := slices.IndexFunc(pod.Spec.Tolerations, func(t v1.Toleration) bool { return t.ToleratesTaint(logr.Discard(), &taint, true) })
 	return i >= 0 && pod.Spec.Tolerations[i].TolerationSeconds == nil
 }

@@ -91,7 +91,7 @@
 // make histories-twice measures this. To keep it so, draw nothing from a shared sequence once a world runs (see
 // history.about), and sort a map before a loop over it writes to the API server.
 //
-// The model has no RBAC, but for the right to patch pods. Its Kubernetes sets no NoExecute taint for a node's conditions, though it evicts after five
-// minutes. No process of ha-sidecar dies with a machine unless a scenario kills it. Its kubelets neither combine nor
-// drop events, and no event expires.
+// The model has no RBAC, but for the right to patch pods. Its Kubernetes sets the NoExecute taint for a node's
+// condition only when it evicts, after five minutes. No process of ha-sidecar dies with a machine unless a scenario
+// kills it. Its kubelets neither combine nor drop events, and no event expires.
 package model
