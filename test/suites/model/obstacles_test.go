@@ -29,8 +29,12 @@ type obstacle struct {
 }
 
 // obstaclesOf returns the obstacles of a workload that is down.
-func (w *world) obstaclesOf(template *v1.Pod) []obstacle {
-	found := slices.Concat(w.obstaclesOfDetach(template), w.obstaclesOfStorage(template.Name))
+func (w *world) obstaclesOf(template *v1.Pod) (found []obstacle) {
+	// The model withholds this successor. A real one would get a new volume, and wait for nothing of the old one.
+	if !w.hasOldEphemeralVolume(template) {
+		found = slices.Concat(w.obstaclesOfDetach(template), w.obstaclesOfStorage(template.Name))
+	}
+
 	for _, m := range w.deadMachinesOf(template.Name) {
 		found = append(found, w.obstaclesOfDeadNode(template, m)...)
 	}
@@ -57,7 +61,6 @@ func (w *world) obstaclesOf(template *v1.Pod) []obstacle {
 func (w *world) obstaclesOfDetach(template *v1.Pod) []obstacle {
 	switch attachment := w.attachments[template.Name]; {
 	case !w.detachFence, attachment == nil, attachment.DeletionTimestamp == nil:
-	case w.hasOldEphemeralVolume(template): // A real successor gets a new volume, and waits for no detach.
 	case w.attacher.down:
 		return []obstacle{{"hungAttacher", hangsAfter}}
 	case w.attacher.fails && attachment.Status.DetachError != nil:
