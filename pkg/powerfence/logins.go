@@ -133,8 +133,9 @@ func (all *logins) noteAnswer(l *login, began time.Time, refused bool, err error
 
 	now := all.clock.Now()
 	switch {
-	case refused && began.Before(l.refusedAt):
-		// Calls that were under way together have met the same refusal, which shows no more than one does.
+	case refused && began.Before(l.refusedAt) && now.Sub(began) < firstLoginWait:
+		// Short calls that were under way together have met the same slip. Slow refusals overlap for another reason: the
+		// second call has given up waiting for the first. A third login could then lock the account.
 	case refused:
 		l.refusals++
 		l.refusedAt = now
