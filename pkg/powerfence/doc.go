@@ -4,8 +4,8 @@
 // A failed node passes through it in these steps:
 //
 //  1. The Planner names the node, because a pod is freed once its machine is off (controller.go, reconcile.go).
-//  2. The Controller checks that the machine may be switched off: its power device is trusted, the limits allow it, and
-//     neither the control plane nor local data would be lost (obstacles.go).
+//  2. The Controller checks that the machine may be switched off: its power device is trusted, the hourly limit allows it,
+//     and neither the control plane nor local data would be lost (obstacles.go).
 //  3. It records the fence on the Node, switches the machine off, verifies that, and taints the Node out-of-service
 //     (off.go). The taint is the only result: Kubernetes and every ha-sidecar act on it.
 //  4. Once the pods and volumes have left (empty.go), it switches the machine on. It removes the taint when the node

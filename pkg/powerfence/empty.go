@@ -134,7 +134,7 @@ func (c *Controller) listTerminating(node *v1.Node, p *progress) []*v1.Pod {
 
 	// The pods with claims leave by their moves, which hold the node first.
 	return slices.DeleteFunc(c.listEvicted(node, p), func(pod *v1.Pod) bool {
-		if pod.DeletionTimestamp == nil || hasClaim(pod) || move.CheckOwnScope(pod).Reason != "" {
+		if pod.DeletionTimestamp == nil || tolerates(pod, *taint) || hasClaim(pod) || move.CheckOwnScope(pod).Reason != "" {
 			return true
 		}
 		isNameFree := isOnlyDeletion && move.WasEvictedSince(pod, taint.TimeAdded.Time)
