@@ -99,7 +99,7 @@ func (p Policy) limits() budget.Limits {
 
 func (m Memory) ledger() budget.Ledger {
 	l := budget.Ledger{
-		Breakers: m.Breakers, Machines: m.Machines, Grants: map[types.UID]budget.Grant{}, Workloads: map[budget.Workload]budget.History{},
+		Breakers: m.breakers, Machines: m.machines, Grants: map[types.UID]budget.Grant{}, Workloads: map[budget.Workload]budget.History{},
 		Trials: convert(m.Trials, func(t Trial) budget.Trial { return budget.Trial(t) }),
 		Spent:  convert(m.Spent, func(s Spending) budget.Spending { return budget.Spending(s) }),
 	}
@@ -115,7 +115,7 @@ func (m Memory) ledger() budget.Ledger {
 
 func memoryOf(l budget.Ledger, cleared sets.Set[volume.Key], idle map[types.UID]time.Time) Memory {
 	m := Memory{
-		Breaker: Breaker(l.Strictest()), Breakers: l.Breakers, Machines: l.Machines,
+		Breaker: Breaker(l.Strictest()), breakers: l.Breakers, machines: l.Machines,
 		Grants: map[types.UID]Grant{}, Workloads: map[Workload]History{}, Cleared: map[volume.Key]struct{}{}, Idle: idle,
 		Trials: convert(l.Trials, func(t budget.Trial) Trial { return Trial(t) }),
 		Spent:  convert(l.Spent, func(s budget.Spending) Spending { return Spending(s) }),

@@ -13,11 +13,11 @@ import (
 
 // Memory is the state that one decision hands to the next.
 type Memory struct {
-	// Breaker is the strictest circuit breaker. Breakers has each that is not closed.
+	// Breaker is the strictest circuit breaker. breakers has each that is not closed.
 	Breaker  Breaker
-	Breakers map[budget.Circuit]budget.Breaker
-	// Machines is the circuit breaker that only a power-off must pass.
-	Machines budget.Breaker
+	breakers map[budget.Circuit]budget.Breaker
+	// machines is the circuit breaker that only a power-off must pass.
+	machines budget.Breaker
 	// Trials are the moves that the half-open circuit breaker let through, until
 	// they have succeeded.
 	Trials []Trial
@@ -47,7 +47,7 @@ func (m Memory) hasGrant(uid types.UID) bool {
 
 // hasOpenBreaker reports whether the last decision found a mass failure that concerns a volume, which may be nil.
 func (m Memory) hasOpenBreaker(pv *v1.PersistentVolume) bool {
-	return m.Breakers[budget.Ledger{Breakers: m.Breakers}.CircuitOf(move.StorageOf(pv))].Open
+	return m.breakers[budget.Ledger{Breakers: m.breakers}.CircuitOf(move.StorageOf(pv))].Open
 }
 
 func (m Memory) clears(v volume.Verdict) bool {

@@ -128,7 +128,7 @@ func freeze(s Snapshot) Snapshot {
 		return out
 	})
 	c.Memory = Memory{
-		Breakers: maps.Clone(s.Memory.Breakers), Breaker: s.Memory.Breaker, Machines: s.Memory.Machines, Trials: slices.Clone(s.Memory.Trials), Cleared: maps.Clone(s.Memory.Cleared),
+		breakers: maps.Clone(s.Memory.breakers), Breaker: s.Memory.Breaker, machines: s.Memory.machines, Trials: slices.Clone(s.Memory.Trials), Cleared: maps.Clone(s.Memory.Cleared),
 		Spent: slices.Clone(s.Memory.Spent), Grants: maps.Clone(s.Memory.Grants),
 		Workloads: maps.Clone(s.Memory.Workloads), Idle: maps.Clone(s.Memory.Idle), MountHolds: maps.Clone(s.Memory.MountHolds), MountTries: maps.Clone(s.Memory.MountTries),
 	}
