@@ -1,8 +1,8 @@
 package confirmoff
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -20,7 +20,7 @@ import (
 type liveObjects struct {
 	ctx    context.Context
 	client kubernetes.Interface
-	// err has the reads that failed since it was cleared.
+	// err is that of the first read that has failed since it was cleared.
 	err error
 }
 
@@ -33,7 +33,7 @@ func get[T any](o *liveObjects, read func(context.Context, string, metav1.GetOpt
 		return object
 	}
 	if !apierrors.IsNotFound(err) {
-		o.err = errors.Join(o.err, err)
+		o.err = cmp.Or(o.err, err)
 	}
 	return nil
 }
@@ -77,7 +77,7 @@ func (*liveObjects) SameVolume(pv *v1.PersistentVolume) []*v1.PersistentVolume {
 func (o *liveObjects) Users(pv *v1.PersistentVolume) (users []*v1.Pod) {
 	list, err := o.client.CoreV1().Pods(pv.Spec.ClaimRef.Namespace).List(o.ctx, metav1.ListOptions{})
 	if err != nil {
-		o.err = errors.Join(o.err, err)
+		o.err = cmp.Or(o.err, err)
 		return nil
 	}
 	for i := range list.Items {
@@ -93,7 +93,7 @@ func (o *liveObjects) Users(pv *v1.PersistentVolume) (users []*v1.Pod) {
 func (o *liveObjects) AnyNode(matches func(*v1.Node) bool) bool {
 	list, err := o.client.CoreV1().Nodes().List(o.ctx, metav1.ListOptions{})
 	if err != nil {
-		o.err = errors.Join(o.err, err)
+		o.err = cmp.Or(o.err, err)
 		return true
 	}
 	return slices.ContainsFunc(list.Items, func(node v1.Node) bool { return matches(&node) })

@@ -38,13 +38,23 @@ func (c *confirmation) preview(ctx context.Context, node *v1.Node, taint v1.Tain
 		}
 	}
 	if unread != nil {
-		c.printf("! These pods could not be checked for an opt-out: %q\n", unread.Error())
+		c.printf("! These pods could not be checked fully: %q\n", unread.Error())
 	}
 
 	if len(vetoes) > 0 && vetoes[0].Precaution != "" {
-		return fmt.Errorf("nothing was changed, because data would be lost: %s. First %s", vetoes[0].Detail, vetoes[0].Precaution)
+		return refuse(vetoes[0])
 	}
 	return nil
+}
+
+func refuse(veto move.Veto) error {
+	precaution := veto.Precaution
+
+	// The pod of a Job, an operator or a deleted StatefulSet does not show whether a successor would follow.
+	if pod := veto.Pod; pod.DeletionTimestamp != nil {
+		precaution += fmt.Sprintf(". If you have done that, or have deleted them, run: kubectl delete pod --force -n %s %s", pod.Namespace, pod.Name)
+	}
+	return fmt.Errorf("nothing was changed, because data would be lost: %s. First %s", veto.Detail, precaution)
 }
 
 // listDeleted returns the pods of the node that the taint removes.

@@ -82,7 +82,7 @@ func TestPreviewSaysThatAnOptOutCouldNotBeRead(t *testing.T) {
 				return true, nil, errors.New(resource + " is forbidden")
 			})
 			out, err := confirm(t, api, "n1\n", true)
-			if err != nil || !strings.Contains(out, `could not be checked for an opt-out: "`+resource) {
+			if err != nil || !strings.Contains(out, `could not be checked fully: "`+resource) {
 				t.Errorf("%s: %v\n%s", resource, err, out)
 			}
 		})
@@ -118,6 +118,24 @@ func TestConfirmationThatLosesDataIsRefusedUntilThePrecautionIsTaken(t *testing.
 		"a terminating volume": {v1.ReadWriteOnce, func(api *fakeapi.Server) {
 			fakeapi.Edit(api, "", "pv", func(pv *v1.PersistentVolume) { terminating(&pv.ObjectMeta) })
 		}, retain, "PersistentVolume pv to Retain"},
+		"a terminating claim whose volume cannot be read": {v1.ReadWriteOnce, func(api *fakeapi.Server) {
+			fakeapi.Edit(api, "shop", "data", func(claim *v1.PersistentVolumeClaim) { terminating(&claim.ObjectMeta) })
+			api.Special = func(a clienttesting.Action) (bool, runtime.Object, error) {
+				return a.GetResource().Resource == "persistentvolumes", nil, errors.New("timeout")
+			}
+		}, func(api *fakeapi.Server) {
+			api.Special = nil
+			retain(api)
+		}, "PersistentVolume pv to Retain"},
+		"a disk of a StatefulSet that is gone": {v1.ReadWriteMany, func(api *fakeapi.Server) {
+			editPods(api, func(pod *v1.Pod) {
+				pod.OwnerReferences = []metav1.OwnerReference{{Kind: "StatefulSet", Name: "db", Controller: new(true)}}
+				terminating(&pod.ObjectMeta)
+			})
+		}, func(api *fakeapi.Server) {
+			fakeapi.Edit(api, "shop", "a", func(pod *v1.Pod) { pod.Finalizers = nil })
+			fakeapi.Delete[v1.Pod](api, "shop", "a")
+		}, "kubectl delete pod --force -n shop a"},
 		"a disk that a Deployment shares": {v1.ReadWriteMany, func(*fakeapi.Server) {}, func(api *fakeapi.Server) {
 			editPods(api, func(pod *v1.Pod) { terminating(&pod.ObjectMeta) })
 		}, "PersistentVolume pv to zero"},
