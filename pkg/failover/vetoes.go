@@ -19,7 +19,8 @@ import (
 func (c *clusterView) describeFailure(node string, f failure) move.Failure {
 	return move.Failure{
 		Since: f.since, ConfirmedAt: f.confirmedAt, Now: c.now,
-		IsUp: func(name string) bool { return c.stateOf(name).Phase() == nodestate.Up },
+		MayStillRun: c.stateOf(node).ShowsLife,
+		IsUp:        func(name string) bool { return c.stateOf(name).Phase() == nodestate.Up },
 		HasLostVolume: func(pod *v1.Pod) bool {
 			return slices.ContainsFunc(c.resolve(pod).ownUses(), func(u use) bool {
 				f := c.failureOf(u.on(pod.Spec.NodeName))
@@ -105,16 +106,12 @@ func checkNetworkVeto(_ situation, m *plannedMove) move.Findings {
 	return n.firstVeto(func(veto move.Veto) bool { return veto.Effect() == move.Delays && n.anyFenceHits(n.viewOf(veto.Pod)) })
 }
 
-// checkOrdinals delays a move while none of its pods is sure to get a successor.
-func checkOrdinals(s situation, m *plannedMove) (findings move.Findings) {
+// checkOrdinals delays a move while one of its pods might get no successor.
+func checkOrdinals(s situation, m *plannedMove) move.Findings {
 	for _, p := range m.pods {
-		wait := s.reader().CheckOrdinals(p.pod, s.describeFailure(m.node.name, m.cause))
-
-		// One pod that would be recreated is reason enough for the move.
-		if wait.Reason == "" {
-			return nil
+		if wait := s.reader().CheckOrdinals(p.pod, s.describeFailure(m.node.name, m.cause)); wait.Reason != "" {
+			return move.Findings{wait}
 		}
-		findings = move.Findings{wait}
 	}
-	return findings
+	return nil
 }

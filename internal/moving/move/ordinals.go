@@ -128,13 +128,29 @@ func (r Reader) CheckOrdinals(pod *v1.Pod, failure Failure) Finding {
 		}
 	}
 
+	return r.awaitProbes(set, pod, failure)
+}
+
+// awaitProbes keeps a pod while the probes of the first ordinal may yet show that its StatefulSet has lost a quorum.
+func (r Reader) awaitProbes(set *appsv1.StatefulSet, pod *v1.Pod, failure Failure) Finding {
+	first, end := ordinalsOf(set)
+	working := r.countWorking(set, pod, failure)
 	until := failure.ConfirmedAt.Add(probesShowWithin)
-	if !failure.Now.Before(until) || r.keepsMajority(set, pod, failure) {
+
+	f := Finding{Reason: NoSuccessor, Remedy: "with podManagementPolicy: Parallel, no pod waits for another"}
+	risk := ". If that makes pod " + memberName(set, first).String() + " unready, the StatefulSet would create no successor"
+
+	switch {
+	case 2*working < end-first && failure.MayStillRun:
+		// Pods that still run keep the quorum, so no probe can show that the fence would end it.
+		f.Detail = "pod " + PodName(pod) + " stays until Kubernetes evicts it, because it may still run, and a fence would leave most of its StatefulSet down" + risk
+	case 2*working <= end-first && failure.Now.Before(until):
+		f.Until = until
+		f.Detail = "pod " + PodName(pod) + " stays until " + text.Time(until) + ", because at least half of its StatefulSet is down" + risk
+	default:
 		return Finding{}
 	}
-	return Finding{Reason: NoSuccessor, Until: until, Remedy: "with podManagementPolicy: Parallel, no pod waits for another", Detail: "pod " + PodName(pod) +
-		" stays until " + text.Time(until) + ", because at least half of its StatefulSet is down. If that makes pod " + PodName(firstMember) +
-		" unready, the StatefulSet would create no successor"}
+	return f
 }
 
 // replacesWith reports whether another member of a failed pod's StatefulSet, which may be nil, gets a successor too.
@@ -165,10 +181,9 @@ func (f Failure) awaitLowerOrdinal(pod, lower *v1.Pod) Finding {
 	}
 }
 
-// keepsMajority reports whether more than half of a StatefulSet works without a failed pod and its node.
-func (r Reader) keepsMajority(set *appsv1.StatefulSet, pod *v1.Pod, failure Failure) bool {
+// countWorking counts the members of a StatefulSet that work without a failed pod and its node, up to a majority.
+func (r Reader) countWorking(set *appsv1.StatefulSet, pod *v1.Pod, failure Failure) (working int) {
 	first, end := ordinalsOf(set)
-	working := 0
 	for ordinal := first; ordinal < end && 2*working <= end-first; ordinal++ {
 		member := r.Pod(memberName(set, ordinal))
 
@@ -183,5 +198,5 @@ func (r Reader) keepsMajority(set *appsv1.StatefulSet, pod *v1.Pod, failure Fail
 			working++
 		}
 	}
-	return 2*working > end-first
+	return working
 }

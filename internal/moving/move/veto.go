@@ -30,6 +30,8 @@ type Veto struct {
 type Failure struct {
 	// Since is when the failure was first noticed, and ConfirmedAt is when it was confirmed.
 	Since, ConfirmedAt, Now time.Time
+	// MayStillRun is true if the machine shows life, so that its pods may still serve their peers.
+	MayStillRun bool
 	// IsUp reports whether another node works.
 	IsUp func(node string) bool
 	// HasLostVolume reports whether a volume of a pod on any node is reported to fail. It may be nil.
@@ -128,8 +130,12 @@ func (r Reader) vetoForTerminatingVolume(pod *v1.Pod) (veto Veto) {
 		}
 
 		veto.Finding = Finding{Reason: objection.Reason, Detail: objection.Detail}
-		if pv := r.VolumeOf(claim); pv != nil && pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimRetain {
-			veto.Precaution = "set the reclaim policy of PersistentVolume " + pv.Name + " to Retain"
+
+		// A PersistentVolume that cannot be read may have any policy.
+		pv := r.VolumeOf(claim)
+		isRetained := pv != nil && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimRetain
+		if claim.Spec.VolumeName != "" && !isRetained {
+			veto.Precaution = "set the reclaim policy of PersistentVolume " + claim.Spec.VolumeName + " to Retain"
 			return veto
 		}
 	}

@@ -157,3 +157,51 @@ func TestPodThatStaysForItsLowerOrdinalDelaysNoDetachOfANeighbour(t *testing.T) 
 		w.await("the neighbour runs elsewhere", time.Minute, func() bool { return w.runsWell("db-neighbour") })
 	})
 }
+
+func TestMemberWaitsAlsoIfAnotherPodSharesItsClaim(t *testing.T) {
+	play(t, withOnly("detach", func(w *world) { w.addPeers("db-peers", "n0", "n1", "n1") }), func(w *world) {
+		w.spreadRenewals()
+		w.do(func() {
+			for _, member := range []string{"db-peers-1", "db-peers-2"} {
+				exporter := newPodWithClaim(member+"-exporter", "n1", "ReplicaSet", member)
+				setRunning(exporter, true)
+				w.api.Add(exporter)
+				w.readChanges()
+				w.machine("n1").runs[exporter.Name] = w.pods[exporter.Name].UID
+			}
+		})
+		w.run(time.Minute)
+
+		w.each(w.unplug, "n1")
+		w.run(2 * time.Minute)
+		w.each(w.powerOn, "n1")
+		w.await("the set is Ready again", 2*time.Minute, func() bool { return w.isReady("db-peers-0") && w.isReady("db-peers-2") })
+	})
+}
+
+func TestMajorityOfASetThatStillRunsOutlastsThreeMinutesWithoutItsKubelet(t *testing.T) {
+	for name, tc := range map[string]struct {
+		members         []string
+		probeFailsAfter time.Duration
+	}{
+		"two of three, and a quick probe": {[]string{"n0", "n1", "n1"}, 3 * time.Second},
+		"three of four":                   {[]string{"n0", "n1", "n1", "n1"}, defaultProbeFailsAfter},
+		"three of five":                   {[]string{"n0", "n1", "n1", "n1", "n2"}, defaultProbeFailsAfter},
+	} {
+		for _, fence := range []string{"detach", "power"} {
+			t.Run(name+", "+fence, func(t *testing.T) {
+				play(t, withOnly(fence, func(w *world) { w.addPeers("db-peers", tc.members...) }), func(w *world) {
+					w.do(func() { w.probeFailsAfter = tc.probeFailsAfter })
+					w.spreadRenewals()
+					w.run(time.Minute)
+
+					w.each(stopKubelet, "n1")
+					w.run(3 * time.Minute)
+					w.each(w.reconnect, "n1")
+					w.await("all pods are Ready again", 2*time.Minute, w.allAreReady)
+					w.wantNothingStopped()
+				})
+			})
+		}
+	}
+}
