@@ -43,14 +43,15 @@ func TestWhichFailuresCountTogether(t *testing.T) {
 		down, lost map[string]string
 		want       []string
 	}{
-		"two minutes apart":            {down: map[string]string{"n1": "2m"}, want: []string{"n0", "n1"}},
-		"a little more":                {down: map[string]string{"n1": "2m1s"}, want: []string{"n0"}},
-		"one after another":            {down: map[string]string{"n1": "100s", "n2": "200s"}, want: []string{"n0", "n1", "n2"}},
-		"each by itself":               {down: map[string]string{"n1": "3m", "n2": "1h"}, want: []string{"n0"}},
-		"an earlier mass failure":      {down: map[string]string{"n1": "1h", "n2": "1h"}, want: []string{"n0", "n1", "n2"}},
-		"no majority is left":          {down: map[string]string{"n1": "1h", "n2": "2h", "n3": "3h", "n4": "4h"}, want: []string{"n0", "n1", "n2", "n3", "n4"}},
-		"a path that was just lost":    {lost: map[string]string{"n1": "1m"}, want: []string{"n0", "n1"}},
-		"paths that were lost earlier": {lost: map[string]string{"n1": "1h", "n2": "2h", "n3": "3h", "n4": "4h"}, want: []string{"n0"}},
+		"just after a dead node":        {down: map[string]string{"n1": "35s"}, want: []string{"n0", "n1"}},
+		"a little later":                {down: map[string]string{"n1": "36s"}, want: []string{"n0"}},
+		"one after another":             {down: map[string]string{"n1": "30s", "n2": "60s"}, want: []string{"n0", "n1", "n2"}},
+		"two minutes after a lost path": {lost: map[string]string{"n1": "2m"}, want: []string{"n0", "n1"}},
+		"a little more":                 {lost: map[string]string{"n1": "2m1s"}, want: []string{"n0"}},
+		"each by itself":                {down: map[string]string{"n1": "3m", "n2": "1h"}, want: []string{"n0"}},
+		"an earlier mass failure":       {down: map[string]string{"n1": "1h", "n2": "1h"}, want: []string{"n0", "n1", "n2"}},
+		"no majority is left":           {down: map[string]string{"n1": "1h", "n2": "2h", "n3": "3h", "n4": "4h"}, want: []string{"n0", "n1", "n2", "n3", "n4"}},
+		"paths that were lost earlier":  {lost: map[string]string{"n1": "1h", "n2": "2h", "n3": "3h", "n4": "4h"}, want: []string{"n0"}},
 	} {
 		w := newWorld()
 		for i := range 9 {

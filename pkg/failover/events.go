@@ -256,11 +256,11 @@ func (r *reporter) reportBreaker(object *v1.ObjectReference, status Brake) {
 			". One pod is moved now as a trial, unless each needs a machine switched off; if it runs elsewhere with its volume, the others follow, twice as many at a time")
 	case before == BreakerHalfOpen:
 		r.recorder.Event(object, v1.EventTypeWarning, EventBreakerOpen, fmt.Sprintf(
-			"A pod that was moved as a trial does not run elsewhere. %s. Nothing is moved until %s, when the next trial begins. Check the storage system, and the events of the pods that do not start",
+			"A pod that was moved as a trial does not run elsewhere. %s. No pod of that storage is moved until %s, when the next trial begins. Check the storage system, and the events of the pods that do not start",
 			failing, text.Time(status.Until)))
 	default:
 		r.recorder.Event(object, v1.EventTypeWarning, EventBreakerOpen, fmt.Sprintf(
-			"%s. Nothing is moved until %s, when one pod is moved as a trial, and no machine is switched off while so many fail. Check the storage system, and what these nodes have in common", failing, text.Time(status.Until)))
+			"%s. No pod of the failing storage is moved until %s, when one is moved as a trial, and no machine is switched off for one while so many fail. Check the storage system, and what these nodes have in common", failing, text.Time(status.Until)))
 	}
 }
 

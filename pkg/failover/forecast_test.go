@@ -340,7 +340,7 @@ func TestForecastIsPure(t *testing.T) {
 		nodes, before := slices.Sorted(maps.Keys(in.nodes)), freeze(in.snapshot())
 		together := in.forecast(nodes...)
 		if after := in.snapshot(); !reflect.DeepEqual(before, after) { // cmp takes ten times as long
-			t.Fatalf("the snapshot was changed:\n%s", cmp.Diff(before, after, cmpopts.EquateComparable(volume.Drivers{})))
+			t.Fatalf("the snapshot was changed:\n%s", cmp.Diff(before, after, cmpopts.EquateComparable(volume.Drivers{}), cmp.AllowUnexported(Memory{})))
 		}
 		var alone []status.Pod
 		for _, node := range nodes {

@@ -69,6 +69,8 @@ type Breaker struct {
 	Failures int `json:"failures,omitempty"`
 	// Calm is the time since which the failing nodes are within the limit and no trial runs, or zero.
 	Calm time.Time `json:"calm,omitzero"`
+	// LastFailure is the time of the latest failure among those that opened it.
+	LastFailure time.Time `json:"-"`
 }
 
 // BreakerState is one of the three states of a circuit breaker.

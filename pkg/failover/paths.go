@@ -8,6 +8,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // findLostPaths describes to the limits each storage with a volume that is reported to fail. down are the nodes that count
@@ -56,6 +57,8 @@ func failuresWith(own move.Storage, byStorage map[move.Storage][]failure) []fail
 func describePaths(c *clusterView, failures []failure, down sets.Set[string]) budget.Paths {
 	paths := budget.Paths{Since: map[string]time.Time{}, MayBeDown: storageMayBeDown(c, failures)}
 	lost, unconfirmed, classes := sets.New[string](), sets.New[string](), sets.New[string]()
+	kept := map[string]map[volume.Handle]bool{}
+
 	for _, f := range failures {
 		node := f.key.Node
 		if c.counts(node) && mayNeedFence(c, f) {
@@ -63,7 +66,14 @@ func describePaths(c *clusterView, failures []failure, down sets.Set[string]) bu
 		}
 
 		isUp := !down.Has(node) && !c.stateOf(node).Deleted()
+		if isUp && !paths.MayBeDown && kept[node] == nil {
+			kept[node] = findKeptVolumes(c, node)
+		}
+
 		switch {
+		case kept[node][f.key.Handle]:
+			// This path stays lost until a user acts, and must not hold up other pods for so long.
+			continue
 		case isUp && countsAsFailing(c, f.key):
 			lost.Insert(node)
 		case isUp && !f.ofNode && mayCount(c, f):
@@ -80,4 +90,17 @@ func describePaths(c *clusterView, failures []failure, down sets.Set[string]) bu
 	paths.Unconfirmed = sets.List(unconfirmed)
 	paths.Classes = sets.List(classes.Delete(""))
 	return paths
+}
+
+// findKeptVolumes returns whether each volume of a node's pods stays there, because no move will take any of its pods.
+func findKeptVolumes(c *clusterView, node string) map[volume.Handle]bool {
+	kept := map[volume.Handle]bool{}
+	for _, p := range c.podsOn(node) {
+		stays := move.LossByDeletion(p.pod) != "" || !isCovered(c, p) && p.pod.DeletionTimestamp == nil
+		for _, u := range p.ownUses() {
+			othersStay, isShared := kept[u.handle]
+			kept[u.handle] = stays && (othersStay || !isShared)
+		}
+	}
+	return kept
 }

@@ -153,7 +153,7 @@ func TestDecideIsPure(t *testing.T) {
 		s := w.snapshot()
 		before := freeze(s)
 		one := Decide(s, w.now)
-		if diff := cmp.Diff(before, s, cmpopts.EquateComparable(volume.Drivers{})); diff != "" {
+		if diff := cmp.Diff(before, s, cmpopts.EquateComparable(volume.Drivers{}), cmp.AllowUnexported(Memory{})); diff != "" {
 			t.Fatalf("the snapshot was changed:\n%s", diff)
 		}
 		rng := rand.New(rand.NewPCG(1, uint64(len(s.Verdicts))))
@@ -164,7 +164,7 @@ func TestDecideIsPure(t *testing.T) {
 		for _, vas := range s.Attachments {
 			rng.Shuffle(len(vas), func(i, j int) { vas[i], vas[j] = vas[j], vas[i] })
 		}
-		if diff := cmp.Diff(one, Decide(s, w.now)); diff != "" {
+		if diff := cmp.Diff(one, Decide(s, w.now), cmp.AllowUnexported(Memory{})); diff != "" {
 			t.Fatalf("another order, another decision:\n%s", diff)
 		}
 	})

@@ -35,7 +35,7 @@ func (p *planner) mayReboot(n *nodePlan) bool {
 	hasData := slices.ContainsFunc(n.pods, func(pod *podView) bool { return len(pod.uses) > 0 && !move.IsForced(pod.pod) })
 
 	// Only a new boot is gained, so nothing may be put at risk for it.
-	if paused || hasData || n.isCordoned() || s.limiter.IsMassFailure() {
+	if paused || hasData || n.isCordoned() || !s.limiter.IsClosed() {
 		return false
 	}
 

@@ -29,6 +29,8 @@ type Breaker struct {
 	Failures int
 	// Calm is the time since which the failures are within the limit and no trial runs, or zero.
 	Calm time.Time
+	// LastFailure is the time of the latest failure among those that opened it.
+	LastFailure time.Time
 }
 
 // BreakerState is one of the three states of a circuit breaker.
@@ -63,7 +65,7 @@ func (b Breaker) next(now time.Time, cooldown time.Duration, d Domain, underWay 
 		if !d.exceedsLimit() {
 			return b
 		}
-		b = Breaker{Open: true, Since: now, Until: now.Add(cooldown)}
+		b = Breaker{Open: true, Since: now, Until: now.Add(cooldown), LastFailure: d.LastFailure}
 	}
 
 	calm := !d.exceedsLimit() && underWay == 0
@@ -90,7 +92,10 @@ func (b Breaker) next(now time.Time, cooldown time.Duration, d Domain, underWay 
 
 // withoutTrials is next for a breaker that only the end of the mass failure closes.
 func (b Breaker) withoutTrials(now time.Time, d Domain) Breaker {
-	b.Open = b.Open || d.exceedsLimit()
+	if !b.Open && d.exceedsLimit() {
+		b = Breaker{Open: true, LastFailure: d.LastFailure}
+	}
+
 	b.Calm = heldSince(b.Calm, now, !d.exceedsLimit())
 	if !b.Open || hasLasted(b.Calm, now, ReturnWithin) {
 		return Breaker{}

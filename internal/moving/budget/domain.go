@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"k8s.io/apimachinery/pkg/util/intstr"
 
@@ -70,6 +71,8 @@ type Domain struct {
 	Lost []string
 	// StorageIsDown is true if the storage as a whole seems to have failed. That exceeds every limit but NoLimit.
 	StorageIsDown bool
+	// LastFailure is when the latest of the failing nodes failed.
+	LastFailure time.Time
 }
 
 // newDomain applies the operator's shares to a count. Unless more than half of all nodes work, no node is excluded.

@@ -11,9 +11,14 @@ import (
 // The limit exists to notice a common cause, so it counts the failures that come together. Those form a wave. An earlier
 // wave that was within the limit is no evidence against a new failure, whatever has stayed on its nodes (ADR 60).
 
-// Together is the longest time between two failures of one wave. It covers the different times that a dead node, a
-// stall and a lost path take to show.
-const Together = 2 * time.Minute
+const (
+	// Together is the longest time between two failures of one wave. It covers the different times that a dead node, a
+	// stall and a lost path take to show.
+	Together = 2 * time.Minute
+	// togetherWithDead replaces it after a node that shows no life. Its pods leave as soon as it has failed, so a longer
+	// time would count it only if some stay, such as a Job's. It covers the nodes that were overdue by then.
+	togetherWithDead = 35 * time.Second
+)
 
 // Circuit names the failures that one circuit breaker judges: the nodes that are down and, if it has a storage's lost
 // paths, those too.
@@ -53,10 +58,14 @@ func (b *Budget) domainOf(circuit Circuit, more ...string) Domain {
 		return b.judge(circuit, count)
 	}
 
-	waves := splitIntoWaves(union(down, paths.Lost, more), func(node string) time.Time {
-		return cmp.Or(b.seen.DownSince[node], paths.Since[node], b.seen.Now)
-	})
+	// While a mass failure lasts, each further failure is a part of it. Otherwise a node that returns for a moment, or is
+	// deleted, would split it into waves that are each within the limit.
+	massFailureAt := b.breakerOf(circuit).LastFailure
+	failedAt := func(node string) time.Time {
+		return move.Earlier(cmp.Or(b.seen.DownSince[node], paths.Since[node], b.seen.Now), massFailureAt)
+	}
 
+	waves := b.splitIntoWaves(union(down, paths.Lost, more), failedAt)
 	var failing, earlier []string
 	for i, wave := range waves {
 		if isLatest := i == len(waves)-1; isLatest || judge(wave).exceedsLimit() {
@@ -70,7 +79,23 @@ func (b *Budget) domainOf(circuit Circuit, more ...string) Domain {
 	earlier = slices.DeleteFunc(earlier, func(node string) bool { return !contains(down, node) })
 	count.Nodes -= len(earlier)
 	count.Excluded = union(count.Excluded, earlier)
-	return judge(failing)
+
+	d := judge(failing)
+	if len(failing) > 0 {
+		d.LastFailure = failedAt(failing[len(failing)-1])
+	}
+	return d
+}
+
+// breakerOf returns the circuit breaker that the moves of a circuit must pass.
+func (b *Budget) breakerOf(circuit Circuit) Breaker {
+	switch circuit {
+	case machines:
+		return b.ledger.Machines
+	case anyDriver:
+		return b.ledger.Strictest()
+	}
+	return cmp.Or(b.ledger.Breakers[circuit], b.ledger.Breakers[NodesOf(circuit.Driver)])
 }
 
 // judge applies the limits of a circuit to a count.
@@ -78,7 +103,10 @@ func (b *Budget) judge(circuit Circuit, count Count) Domain {
 	paths := b.pathsOf(circuit)
 	d := newDomain(count, b.limits.MaxFailingNodes, b.limits.MaxSilentNodes)
 	d.Lost = slices.DeleteFunc(slices.Clone(paths.Lost), func(node string) bool { return !d.has(node) })
-	d.StorageIsDown = len(d.Lost) > 1 && paths.MayBeDown
+
+	// A stall shows only when a pod uses its volume, and its move may end in a fence. So there earlier waves count too.
+	isWidespread := len(d.Lost) > 1 || paths.Hangs && len(paths.Lost) > 1
+	d.StorageIsDown = isWidespread && paths.MayBeDown
 
 	// The user can switch off the limit on moves, but never the one on power-offs.
 	if b.limit == NoLimit && circuit != machines {
@@ -88,13 +116,21 @@ func (b *Budget) judge(circuit Circuit, count Count) Domain {
 }
 
 // splitIntoWaves groups nodes by when they failed, the earliest first.
-func splitIntoWaves(nodes []string, failedAt func(node string) time.Time) (waves [][]string) {
+func (b *Budget) splitIntoWaves(nodes []string, failedAt func(node string) time.Time) (waves [][]string) {
 	nodes = slices.SortedStableFunc(slices.Values(nodes), func(a, b string) int { return failedAt(a).Compare(failedAt(b)) })
-	for i, node := range nodes {
-		if i == 0 || failedAt(node).Sub(failedAt(nodes[i-1])) > Together {
+
+	var waveEnds time.Time
+	for _, node := range nodes {
+		if failedAt(node).After(waveEnds) {
 			waves = append(waves, nil)
 		}
 		waves[len(waves)-1] = append(waves[len(waves)-1], node)
+
+		lasts := Together
+		if state := b.seen.StateOf(node); !state.Responds() && !state.ShowsLife {
+			lasts = togetherWithDead
+		}
+		waveEnds = move.Latest(waveEnds, failedAt(node).Add(lasts))
 	}
 	return waves
 }

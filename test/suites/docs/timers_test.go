@@ -183,7 +183,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"early trial":          {in("internal/moving/budget/breaker", "EarlyTrialAfter")},
 		"trial timeout":        {in("internal/moving/budget/trials", "TrialTimeout")},
 		"return wait":          {in("internal/moving/budget/breaker", "ReturnWithin")},
-		"failures together":    {in("internal/moving/budget/waves", "Together")},
+		"failures together":    {in("internal/moving/budget/waves", "Together"), in("internal/moving/budget/waves", "togetherWithDead")},
 		"stall window":         {in("pkg/failover/config", "StormWindow")},
 		"workload backoff":     {flag("workload-backoff-initial"), flag("workload-backoff-max")},
 		"fence timeout":        {in("cmd/ha-sidecar/app/detachfence", "timeout"), in("cmd/ha-sidecar/app/addonsfence", "timeout")},

@@ -123,21 +123,32 @@ func (w *world) isFailing(m *machine) bool {
 // failuresCountTogetherFor is how far apart two failures may be to count against one limit.
 const failuresCountTogetherFor = 2 * time.Minute
 
-// failedApartFrom reports whether a machine has failed well before another node, and was within the limit then.
+// failedApartFrom reports whether a machine has failed well before or after another node, and was within the limit then.
 func (w *world) failedApartFrom(m *machine, node string) bool {
 	if w.nodes[node] == nil {
 		return false
 	}
 
+	target := w.machine(node)
+	first := m
+	if target.renewed.Before(m.renewed) {
+		first = target
+	}
+
 	// Each failure can be dated only to within one renewal.
-	later := w.machine(node)
-	if later.renewed.Sub(m.renewed) < failuresCountTogetherFor-renewInterval {
+	apart := failuresCountTogetherFor - renewInterval
+
+	// The pods of a dead machine leave once Kubernetes has noticed it, and it then counts against no later failure.
+	if first.isSilent() || first.filtered || first.portWhileCut == portHangs {
+		apart = monitorGrace
+	}
+	if target.renewed.Sub(m.renewed).Abs() < apart {
 		return false
 	}
 
 	together := 0
 	for _, other := range w.machines {
-		if other != later && w.isFailing(other) && other.renewed.Sub(m.renewed).Abs() < failuresCountTogetherFor-renewInterval {
+		if other != target && w.isFailing(other) && other.renewed.Sub(m.renewed).Abs() < apart {
 			together++
 		}
 	}

@@ -307,3 +307,101 @@ func TestFaultThatNoRebootCuresCostsOneMachine(t *testing.T) {
 		})
 	}
 }
+
+func TestMassFailureLastsWhateverOneOfItsNodesDoes(t *testing.T) {
+	for name, change := range map[string]func(*world){
+		"it is deleted": func(w *world) { w.each(w.removeNode, "n2") },
+		"it returns for a moment": func(w *world) {
+			w.each(w.reconnect, "n2")
+			w.run(5 * time.Second)
+			w.each(isolate, "n2")
+		},
+	} {
+		for fence, quietFor := range map[string]time.Duration{"detach": 140 * time.Second, "power": 2 * cooldown} {
+			t.Run(name+", "+fence, func(t *testing.T) {
+				s := withEachFence[fence]
+				s.nodes = 9
+				play(t, s, func(w *world) {
+					w.spreadRenewals()
+					w.each(isolate, "n1", "n2")
+					w.run(185 * time.Second)
+
+					change(w)
+					w.run(quietFor)
+					w.wantNothingStopped()
+				})
+			})
+		}
+	}
+}
+
+func TestOwnWaitsMakeNoMassFailureOfTwoFailuresInARow(t *testing.T) {
+	addJobs := func(nodes ...string) func(*world) {
+		return func(w *world) {
+			for _, node := range nodes {
+				w.addJob("db-job-"+node, node, 5*time.Hour)
+			}
+		}
+	}
+
+	for name, tc := range map[string]struct {
+		add   func(*world)
+		fail  func(*machine)
+		first []string
+		apart time.Duration
+	}{
+		"the node of a Job dies":        {addJobs("n1"), isolate, []string{"n1"}, 80 * time.Second},
+		"the node of half a set dies":   {func(w *world) { w.addReplicas("db-set", "n0", "n1") }, isolate, []string{"n1"}, 80 * time.Second},
+		"a Job has lost its path":       {addJobs("n1"), breakMount, []string{"n1"}, time.Minute},
+		"two Jobs have lost their path": {addJobs("n1", "n2"), breakMount, []string{"n1", "n2"}, 10 * time.Minute},
+	} {
+		for _, fence := range []string{"detach", "power"} {
+			t.Run(name+", "+fence, func(t *testing.T) {
+				s := withEachFence[fence]
+				s.nodes, s.nodeMonitor, s.fixedPlacement = 7, true, true
+				s.prepare = func(w *world) {
+					w.keepWorkloads("db-3", "db-4")
+					tc.add(w)
+				}
+
+				play(t, s, func(w *world) {
+					w.spreadRenewals()
+					w.run(time.Minute)
+					w.each(func(m *machine) { w.renew(m); tc.fail(m) }, tc.first...)
+					w.run(tc.apart)
+					w.wantRescueAfter(isolate, "n3", monitorGrace, time.Minute)
+				})
+			})
+		}
+	}
+}
+
+func TestStallOfTheWholeStorageThatShowsNodeByNodeGetsNoNetworkFence(t *testing.T) {
+	workloads := []string{"db-1", "db-2", "db-3"}
+	s := withEachFence["network"]
+	s.nodes, s.nodeMonitor = 9, true
+	s.prepare = func(w *world) { w.keepWorkloads(workloads...) }
+
+	play(t, s, func(w *world) {
+		w.do(func() {
+			for _, name := range workloads {
+				w.editPod(name, func(pod *v1.Pod) { pod.Annotations = map[string]string{volume.AnnotationStallTimeout: "10m"} })
+			}
+		})
+		w.run(time.Minute)
+
+		began := time.Now()
+		showsAfter := map[string]time.Duration{"n2": 130 * time.Second, "n3": 260 * time.Second}
+		w.do(func() {
+			w.storageOutage = func(m *machine, _ string) storageState {
+				if time.Since(began) < showsAfter[m.name] {
+					return storageWorks
+				}
+				return storageStalls
+			}
+		})
+
+		w.run(16 * time.Minute)
+		w.wantNoStorageFence()
+	})
+}
