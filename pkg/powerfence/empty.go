@@ -127,18 +127,28 @@ func (c *Controller) listTerminating(node *v1.Node, p *progress) []*v1.Pod {
 		return nil
 	}
 
-	// Once the Node is not Ready, a further taint and the garbage collector each delete by name again.
-	isOnlyDeletion := reportsReady(node) && !slices.ContainsFunc(node.Spec.Taints, func(other v1.Taint) bool {
+	// Once the Node is not Ready, nothing is gained, and a further taint and the garbage collector each delete by name again.
+	hasOtherTaint := slices.ContainsFunc(node.Spec.Taints, func(other v1.Taint) bool {
 		return other.Effect == v1.TaintEffectNoExecute && !other.MatchTaint(taint)
 	})
+	if !reportsReady(node) || hasOtherTaint {
+		return nil
+	}
+
+	// A deletion by name that is still queued could hit a successor. The wait for it goes by the number of the node's
+	// pods, so none of them goes early (ADR 42).
+	pods := c.listEvicted(node, p)
+	isQueued := func(pod *v1.Pod) bool {
+		isDone := pod.DeletionTimestamp != nil && move.WasEvictedSince(pod, taint.TimeAdded.Time)
+		return move.MayShareName(pod) && !isDone
+	}
+	if slices.ContainsFunc(pods, isQueued) {
+		return nil
+	}
 
 	// The pods with claims leave by their moves, which hold the node first.
-	return slices.DeleteFunc(c.listEvicted(node, p), func(pod *v1.Pod) bool {
-		if pod.DeletionTimestamp == nil || tolerates(pod, *taint) || hasClaim(pod) || move.CheckOwnScope(pod).Reason != "" {
-			return true
-		}
-		isNameFree := isOnlyDeletion && move.WasEvictedSince(pod, taint.TimeAdded.Time)
-		return move.MayShareName(pod) && !isNameFree
+	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool {
+		return pod.DeletionTimestamp == nil || tolerates(pod, *taint) || hasClaim(pod) || move.CheckOwnScope(pod).Reason != ""
 	})
 }
 

@@ -27,8 +27,11 @@ func TestWhichPodsOfAMachineThatIsOffGoAtOnce(t *testing.T) {
 		goes  bool
 	}{
 		"our taint has evicted it":       {"StatefulSet", func(*v1.Node, *v1.Pod) {}, true},
-		"its successor has another name": {"DaemonSet", unknown, true},
-		"the garbage collector acts too": {"StatefulSet", unknown, false},
+		"its successor has another name": {"DaemonSet", func(_ *v1.Node, pod *v1.Pod) { evictAt(pod, taintedAt.Add(-time.Minute)) }, true},
+		"it tolerates the taint": {"DaemonSet", func(_ *v1.Node, pod *v1.Pod) {
+			pod.Spec.Tolerations = []v1.Toleration{{Operator: v1.TolerationOpExists}}
+		}, false},
+		"the garbage collector acts too": {"DaemonSet", unknown, false},
 		"a further taint evicts it again": {"StatefulSet", func(node *v1.Node, _ *v1.Pod) {
 			node.Spec.Taints = append(node.Spec.Taints, v1.Taint{Key: "example.com/repair", Effect: v1.TaintEffectNoExecute})
 		}, false},
