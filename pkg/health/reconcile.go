@@ -11,6 +11,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -119,6 +120,10 @@ func (m *Monitor) syncPod(name types.NamespacedName, now time.Time) {
 	}
 
 	m.tracker.observeObject(podOrigin(pod.UID), readings, now)
+	if move.IsReady(pod) && pod.DeletionTimestamp == nil {
+		m.tracker.podIsReadySince(podOrigin(pod.UID), move.ReadyChangedAt(pod), now)
+	}
+
 	if m.tracker.hasObservations(podOrigin(pod.UID)) {
 		m.pods[name] = pod.UID
 		m.podNames[pod.UID] = name

@@ -188,6 +188,17 @@ func (t *tracker) objectGone(o origin, now time.Time) {
 	}
 }
 
+// podIsReadySince turns each withdrawn failure of a pod into a suspicion, if the pod has become Ready after it began. A
+// kubelet that has restarted never reports the end of a failure, and after a reboot the pod has a new mount.
+func (t *tracker) podIsReadySince(o origin, readyAt, now time.Time) {
+	for key := range t.byOrigin[o] {
+		if obs := t.entries[key].observations[o]; obs.withdrawn && obs.failing() && readyAt.After(obs.since) {
+			t.suspect(key, o, now)
+			t.markDirty(key)
+		}
+	}
+}
+
 func (t *tracker) hasObservations(o origin) bool { return len(t.byOrigin[o]) > 0 }
 
 func (t *tracker) dropObservation(key volume.Key, o origin) {
