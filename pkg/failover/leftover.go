@@ -151,6 +151,10 @@ func checkLeftoverScope(s situation, vol *member) move.Objection {
 
 // lingers reports whether a finished pod keeps its name for ever: its node has failed, or does not unmount its volume.
 func lingers(c *clusterView, pod *v1.Pod, responds bool) bool {
+	// The Job has counted that pod, and its next one has another name.
+	if move.IsOwnedBy(pod, "Job") {
+		return false
+	}
 	if !responds {
 		return pod.DeletionTimestamp != nil || kube.IsMarkedForDeletion(pod)
 	}

@@ -51,6 +51,8 @@ func (t *Tracker) seemsWanted(o outage) bool {
 	switch {
 	case slices.ContainsFunc(t.reader.ClaimsOf(o.pod), isDeleted):
 		return false
+	case kube.Finished(o.pod) && !isService(o.pod): // Kubernetes evicts finished pods from a dead node too
+		return false
 	case !o.gone && o.pod.DeletionTimestamp != nil: // a pod that is scaled down has no DisruptionTarget, and is soon gone
 		if kube.ConditionOf(o.pod, v1.DisruptionTarget).Status == v1.ConditionTrue {
 			return true

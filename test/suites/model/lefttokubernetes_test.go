@@ -359,3 +359,43 @@ func TestServerWaitsForAJobOnItsClaimUnlessTheMachineIsSwitchedOff(t *testing.T)
 		})
 	}
 }
+
+func TestFinishedJobOnADeadNodeNeitherPagesNorCostsTheMachine(t *testing.T) {
+	for _, phase := range []v1.PodPhase{v1.PodFailed, v1.PodSucceeded} {
+		for _, fence := range []string{"detach", "power"} {
+			t.Run(fmt.Sprint(phase, ", ", fence), func(t *testing.T) {
+				play(t, withOnly(fence, fragileKinds["a Job"]), func(w *world) {
+					w.run(time.Minute)
+					w.do(func() { w.endPod(w.podOf(fragile).Name, phase) })
+					w.run(time.Minute)
+
+					w.each(isolate, "n1")
+					w.wantNoPageFor(monitorGrace + 2*defaultToleration)
+					w.wantNothingStopped()
+				})
+			})
+		}
+	}
+}
+
+// A kubelet that has restarted forgets its report, and writes none about a volume that works.
+func TestPodThatStayedIsNotDownOnceARebootHasCuredItsLostPath(t *testing.T) {
+	s := withOnly("detach", fragileKinds["an ephemeral volume"])
+	s.nodeMonitor = false
+
+	play(t, s, func(w *world) {
+		w.run(time.Minute)
+		w.each(breakMount, "n1")
+		w.run(3 * time.Minute)
+		if down := w.status().Instance.Outages; len(down) != 1 {
+			t.Fatalf("status lists %+v, want the pod", down)
+		}
+
+		w.each(w.reboot, "n1")
+		w.await("the pod works again", 2*time.Minute, func() bool { return w.isReady(fragile) })
+		w.run(renewInterval)
+		if down := w.status().Instance.Outages; len(down) > 0 {
+			t.Errorf("status still lists %+v", down)
+		}
+	})
+}
