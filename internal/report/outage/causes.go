@@ -24,9 +24,11 @@ const detachesWithin = 15 * time.Second
 // addCause adds a cause that keeps the pod down whatever its move waits for, such as storage that fails on many nodes
 // or a csi-attacher that does not detach.
 func (t *Tracker) addCause(o *outage, e explanation, a activity) explanation {
-	if mass, found := t.massFailureOf(o, a.failingStorage); found {
+	if t.hasFailingDriver(o, a.failingStorage) {
 		e.hasFailed = true
+	}
 
+	if mass, found := t.massFailureOf(o, a.failingStorage); found {
 		// Advice for one pod, such as a cordon, would be wrong for all of them. But a dead node needs its own remedy.
 		if o.kind != status.DeadNode || e.step == status.Starting {
 			e.cause = mass
@@ -65,6 +67,18 @@ func (t *Tracker) massFailureOf(o *outage, failing map[move.Storage]move.Finding
 		}
 	}
 	return move.Finding{}, false
+}
+
+// hasFailingDriver reports whether any StorageClass of a pod's driver fails on many nodes. If no other pod of its own
+// class has a mount, nothing else shows that this class has failed too.
+func (t *Tracker) hasFailingDriver(o *outage, failing map[move.Storage]move.Finding) bool {
+	for storage := range failing {
+		isOfDriver := func(pv *v1.PersistentVolume) bool { return move.StorageOf(pv).Driver == storage.Driver }
+		if !o.workloadAtFault && slices.ContainsFunc(t.ourVolumesOf(o.pod), isOfDriver) {
+			return true
+		}
+	}
+	return false
 }
 
 // describeFailingStorage adds to each mass failure whether the driver's csi-attacher is late too. It does so for all
