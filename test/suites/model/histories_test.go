@@ -223,7 +223,9 @@ func (h *randomFaults) nextDisturbance(op operation) (d disturbance) {
 	if draws.oneIn(5) {
 		d.mishap, _ = pick(draws, mishaps)
 	}
-	if op.object == "configmaps" {
+
+	// An accident needs a machine.
+	if op.object == "configmaps" || op.object == "pods" {
 		return d
 	}
 

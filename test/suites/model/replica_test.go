@@ -22,6 +22,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/cmd/ha-sidecar/app"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/standin"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
@@ -272,6 +273,9 @@ func (s logSink) Info(_ int, message string, values ...any) {
 }
 
 func (s logSink) Error(err error, message string, _ ...any) {
+	if errors.Is(err, runner.ErrPanic) {
+		s.w.violated("%s: %v", message, err)
+	}
 	if !errors.Is(err, errCut) {
 		s.w.logf("    error %s: %v", message, err)
 	}
