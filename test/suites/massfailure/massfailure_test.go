@@ -84,6 +84,10 @@ func (f failure) run(t *testing.T) int {
 	defer cancel()
 	w := startWorld(ctx, t, f.configure)
 	rig.Must(t, f.trigger(ctx, w))
+
+	// A young leader may first wait for Kubernetes' own eviction of a pod.
+	rig.Must(t, w.Await(ctx, "the expected pods have moved", func() bool { return w.moved() >= f.least }))
+
 	select {
 	case <-time.After(observeFor):
 	case <-ctx.Done():
