@@ -7,6 +7,8 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
 
 // This file has the judge of the pager, for TestOnCall and TestNeverWorseThanKubernetesAlone. It goes by what the pods
@@ -114,8 +116,13 @@ func (j *pagerJudge) notePods() {
 
 		o.downSince = time.Time{}
 
-		// The failure of a Job is no recovery. No page is due for it, but one may last while its pod is left on a dead node.
-		if slices.Contains(j.w.failedJobs, name) && len(j.w.deadMachinesOf(name)) > 0 {
+		// The failure of a Job is no recovery. No page is due for it, but one may last while its pod or volume is left.
+		if slices.Contains(j.w.failedJobs, name) && (len(j.w.deadMachinesOf(name)) > 0 || j.w.hasTerminatingPod(name)) {
+			o.lastDown = time.Now()
+		}
+
+		// A pod that runs again gets no traffic until it is Ready, which may need its peers or its kubelet.
+		if pod := j.w.podOf(name); pod != nil && !saysReady(pod) && j.w.ownFaults[name] == 0 {
 			o.lastDown = time.Now()
 		}
 
@@ -129,6 +136,12 @@ func (j *pagerJudge) notePods() {
 			delete(j.outages, name)
 		}
 	}
+}
+
+func (w *world) hasTerminatingPod(workload string) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(w.pods)), func(pod *v1.Pod) bool {
+		return workloadOf(pod) == workload && pod.DeletionTimestamp != nil && !kube.Finished(pod)
+	})
 }
 
 func (j *pagerJudge) noteDown(template *v1.Pod) {

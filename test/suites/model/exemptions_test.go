@@ -196,11 +196,6 @@ func (c *causes) hasOutlastedFailure(workload string) bool {
 
 func (c *causes) wasStruck(workload string) bool { return !c.struckAt[workload].IsZero() }
 
-// hasFailedLately reports whether a workload is on a failing node, or was so recently that its move may still land.
-func (c *causes) hasFailedLately(workload string) bool {
-	return c.wasStruck(workload) && time.Since(c.struckAt[workload]) <= fenceEndsWithin
-}
-
 // exemptionOf returns the first exemption that applies to a workload now, or "".
 func (c *causes) exemptionOf(workload string) exemption {
 	if c.wasStruck(workload) && c.awaitsLowerOrdinal(workload) {

@@ -131,7 +131,7 @@ func (w *world) failedApartFrom(m *machine, node string) bool {
 
 	target := w.machine(node)
 	first := m
-	if target.renewed.Before(m.renewed) {
+	if w.failedAt(target).Before(w.failedAt(m)) {
 		first = target
 	}
 
@@ -139,20 +139,29 @@ func (w *world) failedApartFrom(m *machine, node string) bool {
 	apart := failuresCountTogetherFor - renewInterval
 
 	// The pods of a dead machine leave once Kubernetes has noticed it, and it then counts against no later failure.
-	if first.isSilent() || first.filtered || first.portWhileCut == portHangs {
+	if !first.responds() && (first.isSilent() || first.filtered || first.portWhileCut == portHangs) {
 		apart = monitorGrace
 	}
-	if target.renewed.Sub(m.renewed).Abs() < apart {
+	if w.failedAt(target).Sub(w.failedAt(m)).Abs() < apart {
 		return false
 	}
 
 	together := 0
 	for _, other := range w.machines {
-		if other != target && w.isFailing(other) && other.renewed.Sub(m.renewed).Abs() < apart {
+		if other != target && w.isFailing(other) && w.failedAt(other).Sub(w.failedAt(m)).Abs() < apart {
 			together++
 		}
 	}
 	return together <= w.limit()
+}
+
+// failedAt returns a machine's last heartbeat. For one that renews its Lease and is not Ready, it returns the heartbeat
+// of a dead machine whose condition would have changed at the same time.
+func (w *world) failedAt(m *machine) time.Time {
+	if state := nodestate.Reported(w.nodes[m.name]); m.responds() && !state.Ready() {
+		return state.Since.Add(-monitorGrace)
+	}
+	return m.renewed
 }
 
 func (w *world) checkNodeChange(old, node *v1.Node) {

@@ -103,6 +103,9 @@ func (w *world) obstaclesOfDeadNode(template *v1.Pod, m *machine) (found []obsta
 
 	switch off := w.unconfirmedOffs[m.name]; {
 	case w.hasStorageFence(template.Name):
+	case w.noPower && !m.isSilent() && m.portWhileCut != portHangs:
+		// Its kubelet may yet reconnect. The end of that wait shows at once, and needs no further allowance.
+		found = append(found, obstacle{"noFence", monitorGrace + reconnectTimeout + renewInterval - visibleWithin})
 	case w.noPower:
 		found = append(found, obstacle{"noFence", monitorGrace})
 	case off == offHasFailed:

@@ -57,7 +57,7 @@ func (u *uptime) observe(c *causes) {
 
 	for _, lost := range c.forfeits.collect() {
 		name := workloadOf(lost.pod)
-		if usesScratchVolume(lost.pod) && c.hasFailedLately(name) {
+		if usesScratchVolume(lost.pod) && c.wasStruck(name) {
 			lost.excuse = scratchVolumeMoves
 		}
 		if runsToCompletion(lost.pod) && c.isInUsersReboot(c.machine(lost.pod.Spec.NodeName)) {
