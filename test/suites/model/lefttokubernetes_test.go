@@ -391,8 +391,10 @@ func TestPodThatStayedIsNotDownOnceARebootHasCuredItsLostPath(t *testing.T) {
 			t.Fatalf("status lists %+v, want the pod", down)
 		}
 
-		w.each(w.reboot, "n1")
-		w.await("the pod works again", 2*time.Minute, func() bool { return w.isReady(fragile) })
+		w.each(func(m *machine) { m.pluginDown = true; w.reboot(m) }, "n1")
+		w.run(3 * time.Minute)
+		w.each(w.registerPlugins, "n1")
+		w.await("the pod works again", 3*time.Minute, func() bool { return w.isReady(fragile) })
 		w.run(renewInterval)
 		if down := w.status().Instance.Outages; len(down) > 0 {
 			t.Errorf("status still lists %+v", down)
