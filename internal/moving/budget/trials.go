@@ -103,7 +103,7 @@ func (b *Budget) updateTrials() (succeeded []Trial) {
 			t.Over = true
 			// Pods that never left their node prove nothing about the storage.
 			if slices.ContainsFunc(users, func(u User) bool { return u.Pod.Spec.NodeName != t.Node }) {
-				for _, circuit := range b.testedBy(t) {
+				for _, circuit := range b.pausedBy(t) {
 					breakers[circuit] = breakers[circuit].failed(now, b.limits.Cooldown)
 				}
 			}
@@ -131,6 +131,20 @@ func (b *Budget) testedBy(t Trial) (circuits []Circuit) {
 		}
 	}
 	return circuits
+}
+
+// pausedBy returns the circuits for which a trial has failed. The driver's other classes have waited for its result in
+// place of a first trial of their own, so they pause too.
+func (b *Budget) pausedBy(t Trial) []Circuit {
+	tested := b.testedBy(t)
+	paused := slices.Clone(tested)
+	for circuit, breaker := range b.ledger.Breakers {
+		isOfDriver := slices.ContainsFunc(tested, func(other Circuit) bool { return other.Driver == circuit.Driver })
+		if isOfDriver && circuit.HasPaths && breaker.Trials == 1 && !slices.Contains(tested, circuit) {
+			paused = append(paused, circuit)
+		}
+	}
+	return paused
 }
 
 func (b *Budget) trialsUnderWay(circuit Circuit) int {

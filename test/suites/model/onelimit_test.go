@@ -94,7 +94,9 @@ func TestWholeStorageWithTwoClassesGetsOneFirstTrial(t *testing.T) {
 				w.run(time.Minute)
 
 				w.do(func() { w.setStorage(storageFails) })
-				w.run(5 * time.Minute)
+
+				// The trial fails after five minutes.
+				w.run(10 * time.Minute)
 				w.wantNoStorageFence()
 				w.do(func() {
 					if w.evictions != 1 {
