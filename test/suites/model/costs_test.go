@@ -241,22 +241,29 @@ func (d *day) isPastMountTimeout(i intervention) bool {
 }
 
 // seemsRefusedSinceAFence reports whether an intervention evicts a new pod that cannot mount on a node which seemed to
-// fail with that volume earlier, while no other node tries that driver in vain.
+// fail earlier, while no other node tries that driver in vain.
 func (d *day) seemsRefusedSinceAFence(i intervention) bool {
 	mt := i.machine.mounts[i.workload]
 	if i.kind != evicts || mt == nil || mt.failures == 0 || mt.staging || d.podOf(i.workload).Status.Phase != v1.PodPending {
 		return false
 	}
 
+	isAlike := func(other *v1.Pod) bool { return driverOf(other.Name) == driverOf(i.workload) }
 	for _, other := range d.allWorkloads() {
-		isAlike := driverOf(other.Name) == driverOf(i.workload)
-		if isAlike && d.isMounting(other.Name) && d.podOf(other.Name).Spec.NodeName != i.machine.name {
+		if isAlike(other) && d.isMounting(other.Name) && d.podOf(other.Name).Spec.NodeName != i.machine.name {
 			return false
 		}
 	}
 
-	_, seemedToFail := d.seemedToFail[publication{i.workload, i.machine.name}]
-	return seemedToFail
+	// A block may be one of the node's address. Any volume of the driver that works there would disprove that.
+	hasFailedThere := func(other *v1.Pod) bool {
+		_, seemedToFail := d.seemedToFail[publication{other.Name, i.machine.name}]
+		return isAlike(other) && seemedToFail
+	}
+	worksThere := func(other *v1.Pod) bool { return isAlike(other) && d.worksOn(other.Name, i.machine) }
+
+	all := d.allWorkloads()
+	return hasFailedThere(d.templateOf(i.workload)) || slices.ContainsFunc(all, hasFailedThere) && !slices.ContainsFunc(all, worksThere)
 }
 
 // machinesWithVolumesOf returns the machines on which a pod runs with a volume of a driver.
