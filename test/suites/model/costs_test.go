@@ -307,6 +307,15 @@ func (d *day) checkLosses() {
 		}
 	}
 
+	// A volume that a drain has left on a machine is fenced at no cost, since no pod uses it there.
+	for name, attachment := range d.attachments {
+		m, pod := d.machine(attachment.Spec.NodeName), d.podOf(name)
+		isLeftOver := pod == nil || pod.Spec.NodeName != m.name
+		if isLeftOver && !m.responds() && time.Since(m.renewed) >= d.silenceTimer() {
+			d.noteFailedVolume(name, m, time.Now())
+		}
+	}
+
 	maps.DeleteFunc(d.seemedToFail, func(p publication, lastFence time.Time) bool {
 		return time.Now().After(lastFence) && d.worksOn(p.volume, d.machine(p.node))
 	})
