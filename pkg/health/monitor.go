@@ -159,9 +159,7 @@ func New(cfg Config) (*Monitor, error) {
 
 	m.tracker.inUse = m.inUse
 	m.tracker.isCutOff = m.isCutOff
-	m.tracker.repairsWithin = func(handle volume.Handle) time.Duration {
-		return catalog.DriverNamed(cfg.Drivers.DriverOf(handle)).RepairsWithin
-	}
+	m.tracker.repairsWithin = m.repairsWithin
 	m.eventReporter = &eventReporter{notReady: m.nodeNotReady}
 
 	for _, informer := range m.informers() {
@@ -171,6 +169,10 @@ func New(cfg Config) (*Monitor, error) {
 		return nil, fmt.Errorf("health: watching for nodes that shut down: %w", err)
 	}
 	return m, nil
+}
+
+func (m *Monitor) repairsWithin(handle volume.Handle) time.Duration {
+	return catalog.DriverNamed(m.cfg.Drivers.DriverOf(handle)).RepairsWithin
 }
 
 func (m *Monitor) informers() map[kind]cache.SharedIndexInformer {
