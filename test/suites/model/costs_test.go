@@ -207,7 +207,9 @@ func (d *day) hitsNeighbourOfANetworkFence(i intervention) bool {
 func (d *day) forfeitScratchVolumes(i intervention) {
 	for _, pod := range d.podsOn(i.machine.name) {
 		isHit := i.kind == switchesOff || i.workload == workloadOf(pod)
-		if isHit && usesScratchVolume(pod) && isAlive(pod) && !slices.Contains(d.forfeited, pod.UID) {
+
+		// ha-sidecar may have marked the pod as Failed just before its deletion.
+		if isHit && usesScratchVolume(pod) && pod.DeletionTimestamp == nil && !slices.Contains(d.forfeited, pod.UID) {
 			d.forfeited = append(d.forfeited, pod.UID)
 			d.excused = append(d.excused, scratchVolumeMoves)
 		}

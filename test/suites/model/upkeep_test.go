@@ -166,9 +166,13 @@ func (i interruption) allowCosts(d *day, driver string) {
 	}
 
 	for at, m := range machines {
+		// The nodes notice a stall at different times. If it ends when only the first has reached its timeout, the
+		// others' reports of that end may arrive before its own.
+		endsAtTimeout := timer == stallCostsAfter && ends[at] < timer+visibleWithin
+
 		if len(machines) == 1 {
 			d.allowLostPath("onlyNodeOfItsStorage", m, driver, now.Add(timer), now.Add(ends[at]))
-		} else if ends[at] > slices.Min(ends) {
+		} else if ends[at] > slices.Min(ends) || endsAtTimeout {
 			d.allowLostPath("lateToReconnect", m, driver, now.Add(max(timer, slices.Min(ends))), now.Add(ends[at]))
 		}
 	}
