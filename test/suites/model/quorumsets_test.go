@@ -124,6 +124,12 @@ func TestFenceForANeighbourTakesNoPodAlongThatStaysForItsLowerOrdinal(t *testing
 
 				w.each(func(m *machine) { nodeFaults[tc.fault].begin(w, m) }, "n1")
 				w.run(4 * time.Minute)
+
+				// This fence would take the members' volumes too, and a machine that only seems dead would need new pods.
+				if tc.fence == "network" {
+					w.wantNoStorageFence()
+				}
+
 				w.each(func(m *machine) { nodeFaults[tc.fault].end(w, m) }, "n1")
 				w.await("all pods are Ready again", 2*time.Minute, w.allAreReady)
 			})
