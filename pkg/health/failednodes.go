@@ -93,16 +93,22 @@ func (m *Monitor) fencedNodes() map[volume.Handle][]string {
 }
 
 // unprovenNodes returns, by volume, the nodes that its storage may still refuse. On such a node a pod waits for the
-// volume, some volume has failed before, and no volume of the same storage is in use now.
+// volume, a volume of that storage has failed before, and no volume of the same storage is in use now.
 func (m *Monitor) unprovenNodes(pvs []*v1.PersistentVolume) map[volume.Handle][]string {
 	byVolume := map[volume.Handle][]string{}
-	failed := sets.New[string]()
+	failedOn := map[string][]*v1.PersistentVolume{}
 	for _, pv := range pvs {
-		failed.Insert(volume.ListedNodes(pv, AnnotationFailedNodes)...)
+		for _, node := range volume.ListedNodes(pv, AnnotationFailedNodes) {
+			failedOn[node] = append(failedOn[node], pv)
+		}
 	}
 
-	for node := range failed {
+	for node, failed := range failedOn {
 		for _, pv := range m.volumesOfPods(node, func(pod *v1.Pod) bool { return !volumesMounted(pod) }) {
+			if !slices.ContainsFunc(failed, func(other *v1.PersistentVolume) bool { return mayShareBlock(pv, other) }) {
+				continue
+			}
+
 			// If the node uses another volume of that storage, the fault is this volume's, and not the node's.
 			if handle := handleOf(m.cfg.Drivers, pv); !m.usesStorageOf(pv, node) {
 				byVolume[handle] = append(byVolume[handle], node)
@@ -110,6 +116,18 @@ func (m *Monitor) unprovenNodes(pvs []*v1.PersistentVolume) map[volume.Handle][]
 		}
 	}
 	return byVolume
+}
+
+// mayShareBlock reports whether a node's fence for one volume can keep it from another. Ceph has two drivers, and one
+// blocklist.
+func mayShareBlock(a, b *v1.PersistentVolume) bool {
+	first, second := kube.CSISource(a), kube.CSISource(b)
+	if first == nil || second == nil {
+		return false
+	}
+
+	cluster := first.VolumeAttributes[volume.ClusterParameter]
+	return first.Driver == second.Driver || cluster != "" && cluster == second.VolumeAttributes[volume.ClusterParameter]
 }
 
 // usesStorageOf reports whether a container runs on the node with a volume of the same driver and storage cluster.

@@ -109,3 +109,26 @@ func TestMountThatSucceedsOnAFencedNodeEndsItsReport(t *testing.T) {
 		r.wantUnmountableOn("")
 	})
 }
+
+func TestFenceForAnotherDriverCountsOnlyInTheSameStorageCluster(t *testing.T) {
+	for cluster, blamed := range map[string]string{"": "", "elsewhere": "", "here": "n1"} {
+		t.Run(cluster, func(t *testing.T) {
+			objects := afterAFence()
+			for _, object := range objects {
+				switch pv, _ := object.(*v1.PersistentVolume); {
+				case pv == nil:
+				case pv.Name == "moved":
+					pv.Spec.CSI.Driver = "other.example.com"
+					pv.Spec.CSI.VolumeAttributes = map[string]string{volume.ClusterParameter: cluster}
+				case pv.Name == "pv" && cluster != "":
+					pv.Spec.CSI.VolumeAttributes = map[string]string{volume.ClusterParameter: "here"}
+				}
+			}
+
+			run(t, nil, objects, func(r *fixture) {
+				r.waitIntervals(4)
+				r.wantUnmountableOn(blamed)
+			})
+		})
+	}
+}
