@@ -125,9 +125,9 @@ func TestFenceForANeighbourTakesNoPodAlongThatStaysForItsLowerOrdinal(t *testing
 				w.each(func(m *machine) { nodeFaults[tc.fault].begin(w, m) }, "n1")
 				w.run(4 * time.Minute)
 
-				// This fence would take the members' volumes too, and a machine that only seems dead would need new pods.
+				// This fence would take the member's volume too. Had the machine only seemed dead, that pod would be lost.
 				if tc.fence == "network" {
-					w.wantNoStorageFence()
+					w.await("the neighbour has stayed", 0, func() bool { return w.podOf(tc.neighbour).Spec.NodeName == "n1" })
 				}
 
 				w.each(func(m *machine) { nodeFaults[tc.fault].end(w, m) }, "n1")
