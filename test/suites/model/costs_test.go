@@ -257,10 +257,11 @@ func (d *day) seemsRefusedSinceAFence(i intervention) bool {
 		}
 	}
 
-	// A block may be one of the node's address. Any volume of the driver that works there would disprove that.
+	// Both drivers have one storage cluster, which may block the node's address. A volume of the driver that works there
+	// would disprove that.
 	hasFailedThere := func(other *v1.Pod) bool {
 		_, seemedToFail := d.seemedToFail[publication{other.Name, i.machine.name}]
-		return isAlike(other) && seemedToFail
+		return seemedToFail
 	}
 	worksThere := func(other *v1.Pod) bool { return isAlike(other) && d.worksOn(other.Name, i.machine) }
 
