@@ -8,6 +8,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -315,14 +316,45 @@ func (f twoFailures) compare(t *testing.T, totals map[string]int) {
 			return
 		}
 
+		allowed := untouched + renewInterval
+		w.do(func() {
+			if w.hasGatheredHalfOfASet(secondToFail) {
+				totals["secondFailuresOfHalfASet"]++
+				allowed += probesSpeakWithin
+			}
+		})
+
 		took := f.timeRescue(w, secondToFail, f.second)
-		if took > untouched+renewInterval {
+		if took > allowed {
 			w.t.Errorf("the rescue takes %v, and %v in an untouched cluster (%v)", took, untouched, f)
 		}
 		totals["secondFailures"]++
 		totals["secondFailureSeconds"] += seconds(took)
 		totals["secondFailureSecondsUntouched"] += seconds(untouched)
 	})
+}
+
+// hasGatheredHalfOfASet reports whether moves have brought at least half of a StatefulSet to a node, without its first pod.
+func (w *world) hasGatheredHalfOfASet(node string) bool {
+	bySet := map[types.UID][]*v1.Pod{}
+	for _, template := range w.workloads {
+		if owner := template.OwnerReferences[0]; owner.Kind == "StatefulSet" {
+			bySet[owner.UID] = append(bySet[owner.UID], template)
+		}
+	}
+
+	isOnNode := func(template *v1.Pod) bool {
+		pod := w.podOf(template.Name)
+		return pod != nil && pod.Spec.NodeName == node
+	}
+	for _, members := range bySet {
+		here := slices.DeleteFunc(slices.Clone(members), func(template *v1.Pod) bool { return !isOnNode(template) })
+		hasMoved := slices.ContainsFunc(here, func(template *v1.Pod) bool { return template.Spec.NodeName != node })
+		if hasMoved && !isOnNode(members[0]) && 2*len(here) >= len(members) {
+			return true
+		}
+	}
+	return false
 }
 
 func TestSecondFailures(t *testing.T) {

@@ -348,6 +348,11 @@ func (d *day) awaitEndOfHolds() {
 		}
 	}
 
+	// The suspect time doubles if a volume fails on its node again.
+	if d.refusalEvictions > 0 && len(paid) > 0 {
+		within = 2 * suspectTime
+	}
+
 	d.await("all pods run, and no hold or fence is left", within, d.isUnmarked)
 }
 
