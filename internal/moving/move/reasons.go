@@ -68,7 +68,7 @@ const (
 	FenceUnproven     Reason = "FenceUnproven"
 )
 
-// The reasons about what a move depends on. Only ha-sidecar status shows them, each with a problem of the same name.
+// The reasons about what a move depends on. Only ha-sidecar status shows them, most with a problem of the same name.
 const (
 	WebhookOnOneNode  Reason = "WebhookOnOneNode"
 	WebhookDown       Reason = "WebhookDown"
@@ -81,6 +81,7 @@ const (
 	AddonsLeaseLong   Reason = "AddonsLeaseLong"
 	PeerFence         Reason = "PeerFence"
 	OneReplica        Reason = "OneReplica"
+	ControlPlaneLost  Reason = "ControlPlaneLost"
 	MissingPermission Reason = "MissingPermission"
 )
 

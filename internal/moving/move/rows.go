@@ -227,6 +227,7 @@ var rows = slices.Concat(waits, []Row{
 	{Reason: AddonsOnOneNode, Effect: Refuses, Meaning: "the controller or the sidecar of csi-addons runs only on the pod's node", Remedy: "run two replicas on different nodes"},
 	{Reason: AddonsLeaseLong, Effect: Permits, Meaning: "csi-addons leads from the pod's node, and its standby would wait for more than a minute", Remedy: "shorten the lease to about 15s, and its renew deadline with it: with Rook 1.20 or later, set leaderElection in the Driver; with Rook 1.18 or 1.19, accept the long lease, because Rook undoes any patch of a Driver"},
 	{Reason: OneReplica, Effect: Refuses, Meaning: "ha-sidecar runs only on the pod's node", Remedy: addReplica},
+	{Reason: ControlPlaneLost, Effect: Refuses, Meaning: "etcd or the API server would stop together with the pod's node", Remedy: "keep three working control-plane nodes, or keep stateful pods off this one"},
 	{Reason: MissingPermission, Effect: Refuses, Meaning: "ha-sidecar lacks a right that the move needs", Remedy: "upgrade the chart, or copy the roles from deploy/kubernetes"},
 
 	// Objects that are missing or disagree.

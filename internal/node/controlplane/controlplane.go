@@ -135,6 +135,27 @@ func (p Roles) WhyNeeded(node string) string {
 	return ""
 }
 
+// WhyStopsWithout returns why the control plane would stop at once if the node were lost, or "". WhyNeeded is more
+// cautious, and also spares a node that the control plane could just do without.
+func (p Roles) WhyStopsWithout(node string) string {
+	for _, r := range p {
+		if !slices.ContainsFunc(r.members, func(m member) bool { return m.node == node }) {
+			continue
+		}
+
+		left := slices.DeleteFunc(slices.Clone(r.members), func(m member) bool { return m.node == node || m.problem != "" })
+		switch {
+		case len(r.members) == 1:
+			return "it is the only node that runs " + r.component
+		case r.component == kube.Etcd && 2*len(left) <= len(r.members):
+			return fmt.Sprintf("etcd would be left with %d of its %d members, which is no majority", len(left), len(r.members))
+		case len(left) == 0:
+			return "no other node has a working " + r.component
+		}
+	}
+	return ""
+}
+
 // FailedPeer describes what is wrong with another member of one of the node's roles, or returns "".
 func (p Roles) FailedPeer(node string) string {
 	for _, r := range p {

@@ -10,6 +10,7 @@
 //
 //	check.go     the check, and what its result does to the forecasts
 //	replicas.go  where the pods of a service run, and whether they would be replaced; DNS and ha-sidecar itself
+//	controlplane.go whether etcd and the API server survive a node
 //	webhooks.go  admission webhooks that fail closed
 //	requests.go  which requests of a move a webhook intercepts
 //	attachers.go the drivers' own attachers
@@ -133,6 +134,7 @@ func (c *Checker) Check(ctx context.Context) Result {
 	run := &check{Checker: c, result: Result{pods: c.pods}}
 	run.allPods, _ = c.pods.List(labels.Everything()) // listers do not fail
 
+	run.checkControlPlane()
 	run.checkOwnReplicas()
 
 	// The webhooks come before the other services, whose replacement they may have to admit.
