@@ -90,9 +90,9 @@ func (c *check) checkAttachers() {
 func (c *check) reportLoneAttacher(driver, finding string, ready replicas, concerns func(*v1.Pod) bool) {
 	why := c.whyLost(ready)
 	r := risk{node: ready.onlyNode(), concerns: concerns, blocks: why != "", reason: move.AttacherOnOneNode, message: finding + "; " + consequence(why)}
-	if r.blocks && slices.ContainsFunc(ready, isFreedByPowerFence) {
+	if r.blocks && slices.ContainsFunc(ready, c.isFreedOnceOff) {
 		r.blocks = false
-		r.needsPowerFence = true
+		r.needsMachineOff = true
 		r.message = finding + "; if that node died, moves would wait until its machine is switched off or confirmed off"
 	}
 

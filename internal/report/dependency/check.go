@@ -112,8 +112,8 @@ type risk struct {
 	message string
 	// remedy replaces the usual remedy of the reason, unless it is empty.
 	remedy string
-	// needsPowerFence is true if the service comes back only once its machine is off, so that only the power fence moves pods.
-	needsPowerFence bool
+	// needsMachineOff is true if the service comes back only once its machine is known to be off.
+	needsMachineOff bool
 	// needsHost is true if the risk arises only when the host of a VM loses power.
 	needsHost bool
 }
@@ -187,8 +187,8 @@ func (r risk) arisesIn(node string, scenario move.Scenario) bool {
 }
 
 func (r risk) resultFor(way status.Way) status.Result {
-	lacksFence := r.needsPowerFence && way != status.PowerFence
-	if r.blocks || lacksFence {
+	isOff := way == status.PowerFence || way == status.MachineOff
+	if r.blocks || r.needsMachineOff && !isOff {
 		return status.Blocked
 	}
 	return status.Delayed

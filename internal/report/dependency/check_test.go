@@ -177,12 +177,30 @@ func TestDeniedReadIsReported(t *testing.T) {
 	}
 }
 
-func TestPowerFenceFreesTheAttacherOfAStatefulSet(t *testing.T) {
-	for want, tolerations := range map[status.Result][]v1.Toleration{status.Delayed: nil, status.Blocked: {{Operator: v1.TolerationOpExists}}} {
-		c := &check{}
-		c.reportLoneAttacher("d.example.com", "", replicas{aPod("StatefulSet", "attacher", "n1", func(p *v1.Pod) { p.Spec.Tolerations = tolerations })}, everyPod)
-		if got := c.result.risks[0].resultFor(status.PowerFence); got != want {
-			t.Errorf("the result is %s, want %s", got, want)
+func TestMachineThatIsOffFreesItsAttacher(t *testing.T) {
+	withSocket := func(pod *v1.Pod) {
+		pod.Spec.Volumes = []v1.Volume{{Name: "socket", VolumeSource: v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/var/lib/kubelet/plugins/d"}}}}
+		pod.Spec.Containers[0].VolumeMounts = []v1.VolumeMount{{Name: "socket"}}
+	}
+	toleratesAll := func(pod *v1.Pod) { pod.Spec.Tolerations = []v1.Toleration{{Operator: v1.TolerationOpExists}} }
+
+	for name, c := range map[string]struct {
+		attacher *v1.Pod
+		onceOff  status.Result
+	}{
+		"a StatefulSet":                        {aPod("StatefulSet", "attacher", "n1"), status.Delayed},
+		"a Deployment with a hostPath":         {aPod("ReplicaSet", "attacher", "n1", withSocket), status.Delayed},
+		"a StatefulSet that tolerates all":     {aPod("StatefulSet", "attacher", "n1", toleratesAll), status.Blocked},
+		"such a Deployment that tolerates all": {aPod("ReplicaSet", "attacher", "n1", withSocket, toleratesAll), status.Blocked},
+		"a DaemonSet":                          {aPod("DaemonSet", "attacher", "n1"), status.Blocked},
+	} {
+		run := &check{}
+		run.reportLoneAttacher("d.example.com", "", replicas{c.attacher}, everyPod)
+
+		for way, want := range map[status.Way]status.Result{status.PowerFence: c.onceOff, status.MachineOff: c.onceOff, status.Fence: status.Blocked} {
+			if got := run.result.risks[0].resultFor(way); got != want {
+				t.Errorf("%s, by the way %s: the result is %s, want %s", name, way, got, want)
+			}
 		}
 	}
 }

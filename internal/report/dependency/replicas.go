@@ -90,24 +90,30 @@ func (c *check) whyLost(r replicas, waiting ...*webhook) string {
 		return "its nodeSelector allows no other node"
 	}
 
-	// The replacement must pass each webhook that would be down too. Webhooks that need each other never come back.
+	return c.whyNotAdmitted(r[i], waiting...)
+}
+
+// whyNotAdmitted names a webhook that the successor of a pod must pass, and that would be down too, or returns "".
+// Webhooks that need each other never come back.
+func (c *check) whyNotAdmitted(pod *v1.Pod, waiting ...*webhook) string {
 	for _, w := range c.webhooks {
-		survives := len(w.ready) > 0 && w.ready.onlyNode() != r.onlyNode()
-		if survives || w.firstOf(c.podRequests(r[i])) == "" {
+		survives := len(w.ready) > 0 && w.ready.onlyNode() != pod.Spec.NodeName
+		if survives || w.firstOf(c.podRequests(pod)) == "" {
 			continue
 		}
 		if slices.Contains(waiting, w) || c.whyLost(w.ready, append(slices.Clip(waiting), w)...) != "" {
-			return fmt.Sprintf("pod %s cannot be replaced without webhook %s", move.PodName(r[i]), w.name)
+			return fmt.Sprintf("pod %s cannot be replaced without webhook %s", move.PodName(pod), w.name)
 		}
 	}
 	return ""
 }
 
-// isFreedByPowerFence reports whether the taint out-of-service gives a pod a successor that needs no attacher.
-func isFreedByPowerFence(pod *v1.Pod) bool {
+// isFreedOnceOff reports whether the taint out-of-service gives a pod a successor that needs no attacher.
+func (c *check) isFreedOnceOff(pod *v1.Pod) bool {
+	isRecreated := move.IsOwnedBy(pod, "StatefulSet") || move.IsOwnedBy(pod, "ReplicaSet")
 	stays := nodestate.ToleratesOutOfService(pod)
 	pinned := pod.Spec.NodeSelector[v1.LabelHostname] != ""
-	return move.IsOwnedBy(pod, "StatefulSet") && !stays && !pinned && len(kube.ClaimNames(pod)) == 0
+	return isRecreated && !stays && !pinned && len(kube.ClaimNames(pod)) == 0 && c.whyNotAdmitted(pod) == ""
 }
 
 // consequence ends a message about pods on one node.
