@@ -2,6 +2,8 @@ package move
 
 import (
 	"fmt"
+	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -109,6 +111,8 @@ func inlineKind(vol *v1.Volume) string {
 	case src.EmptyDir != nil, src.ConfigMap != nil, src.Secret != nil, src.Projected != nil,
 		src.DownwardAPI != nil, src.Image != nil, src.GitRepo != nil, src.CSI != nil && ptr.Deref(src.CSI.ReadOnly, false):
 		return ""
+	case src.HostPath != nil && isDeviceWithoutData(src.HostPath):
+		return ""
 	case src.HostPath != nil:
 		return "hostPath " + src.HostPath.Path
 	case src.CSI != nil:
@@ -120,6 +124,15 @@ func inlineKind(vol *v1.Volume) string {
 	default:
 		return "not attached by this driver"
 	}
+}
+
+// storageDevice matches the character devices through which a program writes to a disk or a tape.
+var storageDevice = regexp.MustCompile(`^/dev/((sg|n?st|ng|nvme)\d|(bsg|raw|tape|disk|mapper)/|zfs$)`)
+
+// isDeviceWithoutData reports whether a hostPath is a device such as a GPU. The kubelet checks its type.
+func isDeviceWithoutData(source *v1.HostPathVolumeSource) bool {
+	isCharDevice := ptr.Deref(source.Type, v1.HostPathUnset) == v1.HostPathCharDev
+	return isCharDevice && !storageDevice.MatchString(path.Clean(source.Path))
 }
 
 // foreignKind describes a claim's volume, or returns "" if it is ours or for readers only.
