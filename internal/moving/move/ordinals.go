@@ -68,6 +68,9 @@ func (r Reader) orderedSetOf(pod *v1.Pod) *appsv1.StatefulSet {
 	return nil
 }
 
+// WaitsForLowerOrdinals reports whether a pod's StatefulSet recreates it only once the pods before it are Ready.
+func (r Reader) WaitsForLowerOrdinals(pod *v1.Pod) bool { return r.orderedSetOf(pod) != nil }
+
 // isScaledAway reports whether a pod's StatefulSet no longer wants its ordinal.
 func (r Reader) isScaledAway(pod *v1.Pod) bool {
 	if !IsOwnedBy(pod, "StatefulSet") {

@@ -46,6 +46,7 @@ func (s *Surveyor) forecast(ctx context.Context, nodes []string) ([]status.Pod, 
 		}
 	}
 	move.Qualify(pods, checks...)
+	s.checkOrdinals(pods)
 
 	allNodes, _ := s.cfg.Informers.Core().V1().Nodes().Lister().List(labels.Everything()) // listers do not fail
 	reader := s.reader.WithNodes(allNodes)
