@@ -267,7 +267,7 @@ func TestLongListsAreShortenedUnlessWide(t *testing.T) {
 		r.Pods = append(r.Pods, aPod("shop/"+name, "worker-1", evicted, blocked(move.Reason("Reason-"+name), "")))
 		r.Instance.Nodes = append(r.Instance.Nodes, status.Node{Name: name, Hold: "held", Unmonitored: "no monitor"})
 		r.Instance.Moves = append(r.Instance.Moves, status.Move{Volumes: []string{name}, Step: status.Fencing, Message: name})
-		r.Instance.PastMoves = append(r.Instance.PastMoves, status.PastMove{Claims: []string{"shop/" + name}})
+		r.Instance.PastMoves = append(r.Instance.PastMoves, status.PastMove{From: name, Claims: []string{"shop/" + name}})
 		r.Instance.Problems = append(r.Instance.Problems, status.Problem{Code: name})
 	}
 	newFixture(t).install(r)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -51,7 +52,7 @@ func (sc screen) showPastMoves(moves []status.PastMove) {
 	if len(moves) == 0 {
 		return
 	}
-	slices.SortStableFunc(moves, func(a, b status.PastMove) int { return b.Ended.Compare(a.Ended) })
+	moves = survey.JoinPastMoves(moves)
 	if sc.about.pod != "" {
 		sc.showTimeline(moves[0])
 		return

@@ -3,7 +3,6 @@ package survey
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -169,32 +168,6 @@ func (s *Surveyor) listMoves() (worded []status.Move) {
 		worded = append(worded, m.Word(subjectOf(m.Node)))
 	}
 	return worded
-}
-
-// listPastMoves reads the moves that the PersistentVolumes record, newest first. Volumes that moved together have the
-// same record, and give one move.
-func (s *Surveyor) listPastMoves() (moves []status.PastMove) {
-	claims := map[string][]string{}
-	for _, pv := range list[v1.PersistentVolume](s.volumes) {
-		if record := pv.Annotations[status.AnnotationLastMove]; record != "" {
-			if s.isOurs(pv) {
-				claims[record] = append(claims[record], claimOf(pv))
-			}
-		}
-	}
-
-	for record, names := range claims {
-		var m status.PastMove
-		if json.Unmarshal([]byte(record), &m) == nil && m.From != "" { // anything else is not ours
-			m.Claims = sets.List(sets.New(names...).Delete(""))
-			moves = append(moves, m)
-		}
-	}
-
-	slices.SortFunc(moves, func(a, b status.PastMove) int {
-		return cmp.Or(b.Ended.Compare(a.Ended), slices.Compare(a.Claims, b.Claims))
-	})
-	return moves
 }
 
 // claimOf returns NAMESPACE/NAME, or "". pv may be nil.

@@ -12,11 +12,13 @@
 //	changes.go      renews the forecasts of the nodes that change between two surveys
 //	pods.go         weakens failover's forecast by the caveats of the fences, the dependencies and the node monitor
 //	budgets.go      weakens it by the evictions that disruption budgets would deny
+//	ordinals.go     weakens it by the order in which a StatefulSet recreates its pods
 //	annotations.go  finds settings that have no effect
 //	plugins.go      finds node plugins that a hold would keep off a node
 //	blocked.go      finds nodes that the storage refuses, and drivers that cause that
 //	down.go         adds the pods that are down now, and the overdue waits
 //	report.go       answers a request with that, the nodes and the moves
+//	pastmoves.go    reads the records of the moves that have ended
 //	events.go       records the forecast on the pods that ask for it
 //	preview.go      makes some of these checks for init, before ha-sidecar runs
 package survey
