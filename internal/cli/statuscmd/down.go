@@ -33,8 +33,10 @@ func joinOutages(reports []status.Report) (down []status.Outage) {
 func relevance(o status.Outage) int {
 	switch {
 	case o.Reason == string(move.NoAnswer):
-		return -1
+		return -2
 	case o.Step == status.Detecting, o.Step == status.Observed:
+		return -1
+	case lacksFence(o.Reason):
 		return 0
 	case o.Step == status.Refused:
 		return 1

@@ -29,3 +29,19 @@ func TestPodThatIsDownIsListedOnceAndFailsTheCommand(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalOfTheInstallationThatHasAFenceIsShown(t *testing.T) {
+	for _, ofSidecar := range []string{"NoFence", "AttachNotRequired"} {
+		reports := []status.Report{sidecarReport(), clusterReport()}
+		for i, reason := range []string{ofSidecar, "NoPowerFence"} {
+			reports[i].Instance.Outages = []status.Outage{{Namespace: "shop", Name: "db-0", Step: status.Refused, Blocked: true, Reason: reason}}
+		}
+
+		for range 2 {
+			slices.Reverse(reports)
+			if down := joinOutages(reports); len(down) != 1 || down[0].Reason != "NoPowerFence" {
+				t.Errorf("beside %s: %+v", ofSidecar, down)
+			}
+		}
+	}
+}

@@ -101,12 +101,20 @@ func isBetter(o, than status.Outcome) bool {
 	if o.Result == "" {
 		return false
 	}
-	return than.Result == "" || rank(o) < rank(than)
+
+	knowsMore := o.Result == status.Blocked && lacksFence(than.Reason) && !lacksFence(o.Reason) && !move.IsChosen(move.Reason(o.Reason))
+	return than.Result == "" || rank(o) < rank(than) || knowsMore
 }
 
 // rank orders outcomes from best to worst.
 func rank(o status.Outcome) int {
 	return slices.Index([]bool{o.Protected() && o.Result == status.Moves, o.Protected(), o.Unproven && !o.Observed, o.Observed, true}, true)
+}
+
+// lacksFence reports whether an installation refuses only because it has no fence. Another one that has a fence, and
+// refuses too, knows what really keeps the pod.
+func lacksFence(reason string) bool {
+	return move.Reason(reason) == move.NoFence || move.Reason(reason) == move.AttachNotRequired
 }
 
 // withUnwatched gives a pod the outcomes that no installation has. complete is false if one has not reported the pod.

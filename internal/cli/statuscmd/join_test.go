@@ -22,6 +22,7 @@ func TestJoinOfInstallationsIsRightInAnyOrder(t *testing.T) {
 	}{
 		"one watches":                     {[][]status.Pod{view(evicted, fenced), view(none, none, "a")}, "Eviction Fence"},
 		"power frees what no fence can":   {[][]status.Pod{view(evicted, noFence), view(none, poweredOff, "a")}, "Eviction PowerFence"},
+		"power is refused, and no fence":  {[][]status.Pod{view(evicted, noFence), view(none, blocked(move.NoPowerFence, ""), "a")}, "Eviction NoPowerFence"},
 		"each watches one claim":          {[][]status.Pod{view(evicted, fenced, "b"), view(budget, noFence, "a")}, "DisruptionBudget Fence"},
 		"one of two watchers observes":    {[][]status.Pod{view(evicted, noFence, "b"), view(observed(evicted), observed(fenced), "a")}, "?Eviction ?Fence"},
 		"opt-in of another driver":        {[][]status.Pod{view(evicted, noFence), view(notOptedIn, notOptedIn, "a")}, "Eviction NoFence"},
