@@ -45,6 +45,7 @@ func outcomeOfPod(s situation, n *nodePlan, p *podView, volumes map[volume.Handl
 		why := n.explain(s.clusterView, p.objection)
 		if why.Reason == move.UnorderedMounts && p.unknownFilesystem {
 			why.Detail += "; when it fails, the node monitor may find that it is one"
+			why.Remedy = move.DeclareShare
 		}
 		return blockedBy(why)
 	}

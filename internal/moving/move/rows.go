@@ -37,6 +37,11 @@ const (
 	checkCommon   = "check what these nodes have in common, such as the storage system or the network"
 )
 
+const acceptTwoMounts = "annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm"
+
+// DeclareShare prevents UnorderedMounts for a volume that is not known to be a network filesystem.
+const DeclareShare = "if it is one, annotate its claim or StorageClass ha-sidecar.io/network-filesystem=true; or " + acceptTwoMounts
+
 // The texts for a pod whose eviction ha-sidecar prevents, because its successor would be a second writer.
 const (
 	KeptFromEviction   = "While the machine answers, ha-sidecar keeps Kubernetes from replacing the pod, which would start a second writer"
@@ -128,8 +133,8 @@ var rows = slices.Concat(waits, []Row{
 	{
 		Reason: UnorderedMounts, Effect: Refuses,
 		Meaning:    "nothing keeps the pod's successor from mounting a volume that the old node still writes",
-		Remedy:     "restore the node's path to the storage; or drain the node by hand, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm",
-		Prevention: "annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm",
+		Remedy:     "restore the node's path to the storage; or drain the node by hand, or " + acceptTwoMounts,
+		Prevention: "run the pod in a StatefulSet, which starts no successor before the pod has stopped; or " + acceptTwoMounts,
 	},
 	{
 		Reason: SecondWriter, Effect: Refuses,

@@ -13,6 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
 func TestLostPathNeedsAReport(t *testing.T) {
@@ -75,4 +76,23 @@ func TestSharedDiskIsReportedBeforeAnyFailure(t *testing.T) {
 		f.addPod("b-0", "n2", onDisk)
 		want(t, f.report(Query{Node: "n1"}).Pods, reasons, "Blocked SharedDisk, Blocked SharedDisk")
 	})
+}
+
+func TestSafeCureForAShareComesBeforeTheUnsafeAnnotation(t *testing.T) {
+	for fsType, cure := range map[string]string{"nfs": "StatefulSet", "": "ha-sidecar.io/network-filesystem=true"} {
+		run(t, cure, func(t *testing.T, f *fixture) {
+			fakeapi.Edit(f.api, "", driver, func(d *storagev1.CSIDriver) { d.Spec.AttachRequired = new(false) })
+			f.addPod("a-0", "n1", func(pod *v1.Pod, pv *v1.PersistentVolume) {
+				pod.OwnerReferences[0].Kind = "ReplicaSet"
+				pv.Spec.CSI.FSType = fsType
+			})
+			fakeapi.Delete[storagev1.VolumeAttachment](f.api, "", "a-0")
+			f.start()
+
+			o := f.report(Query{Node: "n1"}).Pods[0].LostPath
+			if safe, _, _ := strings.Cut(o.Remedy, "allow-unsafe-volumes"); o.Reason != "UnorderedMounts" || !strings.Contains(safe, cure) {
+				t.Errorf("%+v", o)
+			}
+		})
+	}
 }
