@@ -216,6 +216,7 @@ func checkMachines(s situation, m *plannedMove) move.Findings {
 	findings := s.limiter.CheckMachines(m.request)
 	if obstacle := n.fences[0].Obstacles[n.name]; obstacle != "" {
 		findings = move.KeepsMachineOn(n.name, obstacle)
+		findings[0].Remedy = n.fences[0].Remedies[n.name]
 	}
 
 	for i := range findings {

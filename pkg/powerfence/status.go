@@ -58,7 +58,7 @@ func (c *Controller) Problems() (problems []status.Problem) {
 
 	for _, reason := range slices.Sorted(maps.Keys(failures)) {
 		add(status.PowerTestFailed, fmt.Sprintf("the entry of %s has failed its power test, and is not used: %s", listNames(failures[reason]), reason),
-			fmt.Sprintf("correct the entry in --power-config, and run `%s`; if the tested node is gone, remove its key from %s", move.PowerTest, c.proofs()))
+			fmt.Sprintf("%s; if the tested node is gone, remove its key from %s", c.howToCorrect(failures[reason][0]), c.proofs()))
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(t.results)) {
@@ -69,7 +69,7 @@ func (c *Controller) Problems() (problems []status.Problem) {
 	}
 
 	if len(untested) > 0 {
-		add(status.PowerUnproven, move.Join("; ", "these nodes have a power device that has not passed a power test: "+listNames(untested), example), move.PowerUnproven.Row().Remedy)
+		add(status.PowerUnproven, move.Join("; ", "these nodes have a power device that has not passed a power test: "+listNames(untested), example), c.howToProve(untested[0]))
 	}
 	if why := c.fileError.Load(); why != nil {
 		add(status.PowerConfigInvalid, "the changed power file is refused, and a pod that restarts cannot start with it: "+*why, "correct the file of --power-config (chart: the Secret of cluster.power.secretName)")
@@ -80,7 +80,7 @@ func (c *Controller) Problems() (problems []status.Problem) {
 		checkDelay("delay in the file of --power-config", t.file.delay),
 		checkDelay("--reconnect-timeout (chart: failover.reconnectTimeout)", c.cfg.ReconnectTimeout),
 	)
-	return slices.Concat(problems, vetoes, t.findUnverifiedRights(nodes, isSpared), c.findSilentDevices(t), delays)
+	return slices.Concat(problems, vetoes, c.findUnverifiedRights(t, nodes, isSpared), c.findSilentDevices(t), delays)
 }
 
 // maxSafeDelay leaves three minutes for a power-off and its retries, before Kubernetes evicts the node's pods by itself.
@@ -125,13 +125,13 @@ func (t trust) findVetoes(nodes []*v1.Node) (problems []status.Problem) {
 		}
 	}
 
-	add(wrongMachine, status.PowerWrongMachine, "correct the entries in the file of --power-config (chart: the Secret of cluster.power.secretName)")
-	add(notPermitted, status.PowerNotPermitted, "do what the agent says, or keep pods with claims off these nodes; the leader asks again within 5 minutes")
+	add(wrongMachine, status.PowerWrongMachine, correctEntry)
+	add(notPermitted, status.PowerNotPermitted, grantRight)
 	return problems
 }
 
 // findUnverifiedRights warns of the entries that name the right machine, and may yet be unable to switch it.
-func (t trust) findUnverifiedRights(nodes []*v1.Node, isSpared func(*v1.Node) bool) []status.Problem {
+func (c *Controller) findUnverifiedRights(t trust, nodes []*v1.Node, isSpared func(*v1.Node) bool) []status.Problem {
 	rebooted := sets.New[string]()
 	for _, r := range t.results {
 		if r.Outcome == passed {
@@ -157,7 +157,7 @@ func (t trust) findUnverifiedRights(nodes []*v1.Node, isSpared func(*v1.Node) bo
 	return []status.Problem{{
 		Code: status.PowerRightUnverified, Warning: true,
 		Message: "the entries of these nodes name the right machines, but the right to switch them is not verified: " + listNames(names),
-		Remedy:  "drain one node for each account, and run `" + move.PowerTest + " --reboot`",
+		Remedy:  fmt.Sprintf("test one node for each account: when node %s is next drained, run `%s --reboot`", names[0], c.testCommand(names[0])),
 	}}
 }
 
@@ -248,7 +248,10 @@ func (c *Controller) findCaveats(t trust, node *v1.Node, losesPower bool) (cavea
 	}
 
 	if t.testNeeded() == "" && len(t.methodsWith(node, unproven)) > 0 {
-		add(move.Unproven, move.PowerUnproven, "a power device of node "+node.Name+" has not passed a power test, and is used all the same; if it is another machine's, two nodes would write the pod's volumes")
+		caveats = append(caveats, move.Caveat{Result: move.Unproven, Finding: move.Finding{
+			Reason: move.PowerUnproven, Remedy: c.howToProve(node.Name),
+			Detail: "a power device of node " + node.Name + " has not passed a power test, and is used all the same; if it is another machine's, two nodes would write the pod's volumes",
+		}})
 	}
 	return caveats
 }

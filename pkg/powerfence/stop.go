@@ -9,7 +9,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 // StopConfigMap stops all power fencing for as long as it exists. It is not on the Node, which an autoscaler
@@ -35,7 +34,7 @@ func (c *Controller) stopFencing(ctx context.Context, node *v1.Node) error {
 }
 
 func (c *Controller) howToResume() string {
-	return fmt.Sprintf("correct the devices, prove them with `%s`, and then delete ConfigMap %s/%s", move.PowerTest, c.cfg.Namespace, StopConfigMap)
+	return fmt.Sprintf("correct the devices, prove each with a power test (docs/setup/power-fence.md#the-reboot-test), and then delete ConfigMap %s/%s", c.cfg.Namespace, StopConfigMap)
 }
 
 func (c *Controller) storeStop(ctx context.Context, cause string) error {

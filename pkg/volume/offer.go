@@ -44,6 +44,8 @@ type FenceOffer struct {
 	Destroyed []string
 	// Obstacles says by node why the fence may not be used there.
 	Obstacles map[string]string
+	// Remedies says for some of those nodes how to remove the obstacle.
+	Remedies map[string]string
 	// Reaches returns why the fence cannot cut a node off from a volume, or nil. It is optional and must be pure. A
 	// fence that has it cannot cut off a Node that was deleted.
 	Reaches func(*v1.Node, *v1.CSIPersistentVolumeSource) error

@@ -122,6 +122,7 @@ func (c *controllers) offerOf(f fence, nodes []string) volume.FenceOffer {
 	}
 	if f.obstacles != nil && len(nodes) > 0 {
 		offer.Obstacles = f.obstacles(nodes)
+		offer.Remedies = f.remedies(offer.Obstacles)
 	}
 	if f.canRead != nil && len(nodes) > 0 {
 		offer.CanRead = f.canRead()

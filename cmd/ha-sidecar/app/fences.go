@@ -109,6 +109,8 @@ type fence struct {
 	knowsAllAddresses func(node string) bool
 	// obstacles returns, by node, why the fence may not be used there.
 	obstacles func(nodes []string) map[string]string
+	// remedies returns, by node, how to remove those obstacles. A fence has both functions, or neither.
+	remedies func(obstacles map[string]string) map[string]string
 	// stopErasesDisks reports whether a stop of a node's machine would erase its own disks.
 	stopErasesDisks func(*v1.Node) bool
 	// canRead returns a function that reports whether the fence can read the power state of a node's machine.

@@ -53,13 +53,14 @@ func buildPowerFence(d deps, c *controllers) (fence, error) {
 		Planner: planner{c}, InMaintenance: func() []string { return c.decider.InMaintenance() }, Heartbeats: c.monitor, IsLeader: d.leader.IsLeader,
 		MaxSilentNodes: d.opts.policy(d.drivers).MaxSilentNodes, Evidence: c.monitor, NoteDestroyed: c.monitor.NoteDestroyed,
 		ReconnectTimeout: d.opts.Failover.ReconnectTimeout,
+		PodName:          os.Getenv("POD_NAME"),
 		Reboots:          func() []string { return c.decider.Reboots() },
 		Client:           d.clients.Work, Informers: d.shared, LeaseInformer: d.leases, Recorder: d.recorder, Subject: d.clusterReference(), Registry: d.registry,
 	})
 	if err != nil {
 		return fence{}, err
 	}
-	return fence{run: power.Run, obstacles: power.Obstacles, stopErasesDisks: power.StopErasesDisks, canRead: power.CanRead, destroyed: power.Destroyed, problems: power.Problems, waits: power.Waits, caveats: power.Caveats}, nil
+	return fence{run: power.Run, obstacles: power.Obstacles, remedies: power.Remedies, stopErasesDisks: power.StopErasesDisks, canRead: power.CanRead, destroyed: power.Destroyed, problems: power.Problems, waits: power.Waits, caveats: power.Caveats}, nil
 }
 
 // planner forwards to failover, which is built later because it asks the power fence for obstacles.

@@ -8,12 +8,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-const (
-	// ConfirmOff is the command that declares a machine off.
-	ConfirmOff = "kubectl ha-sidecar confirm-off"
-	// PowerTest is the command that tests a power device. It runs in ha-sidecar's pod, which has the agents.
-	PowerTest = "kubectl -n NAMESPACE exec deploy/ha-sidecar -- /ha-sidecar power test NAME --power-config=/etc/ha-sidecar/power/power.yaml"
-)
+// ConfirmOff is the command that declares a machine off.
+const ConfirmOff = "kubectl ha-sidecar confirm-off"
 
 // Subject has the facts about a node that choose the wording of a remedy. The zero value stands for any node.
 type Subject struct {

@@ -143,3 +143,20 @@ func TestResultsThatMayNotBeReadAreNoPass(t *testing.T) {
 		})
 	}
 }
+
+func TestRemedyForAnUntestedPowerEntryIsItsTestWithRealNames(t *testing.T) {
+	t.Setenv("POD_NAME", "leader")
+	play(t, setup{untested: true}, func(w *world) {
+		w.run(time.Minute)
+		const command = "`kubectl -n " + namespace + " exec leader -- /ha-sidecar power test n1 --power-config=/"
+		if o := w.forecast("db-1").DeadNode; !strings.Contains(o.Remedy, command) || strings.Contains(o.Remedy, "repair") {
+			t.Errorf("the forecast is %+v", o)
+		}
+
+		w.cut("n1")
+		w.run(2 * time.Minute)
+		if o := w.outageOf("db-1"); o.Reason != "NoPowerFence" || strings.Contains(o.Remedy, "power test") {
+			t.Errorf("a node that has failed cannot be tested, but the outage is %+v", o)
+		}
+	})
+}
