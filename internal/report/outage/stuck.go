@@ -136,7 +136,7 @@ func (t *Tracker) explainOtherAttachment(pod *v1.Pod, va *storagev1.VolumeAttach
 func (t *Tracker) explainStop(o *outage) explanation {
 	e := explanation{step: status.Deleting}
 	switch pod := o.pod; {
-	case move.IsForced(pod) && len(pod.Finalizers) > 0 && t.cannotStop(pod):
+	case t.isKeptByFinalizers(o):
 		e.final = true
 		return e.because(move.Finalizers, "the old pod has no successor, and is kept by its finalizers "+text.Names(pod.Finalizers))
 	case o.kind == status.Stuck && t.cannotStop(pod):
@@ -147,6 +147,19 @@ func (t *Tracker) explainStop(o *outage) explanation {
 		return e.because(move.NoSuccessor, "the pod has ended, and "+describeOwner(pod)+" has created no successor")
 	}
 	return e.because(move.StepDeleting, "the old pod is still there, and has no successor")
+}
+
+// isKeptByFinalizers reports whether the controllers of a deleted pod's finalizers have had their time.
+func (t *Tracker) isKeptByFinalizers(o *outage) bool {
+	if !move.IsForced(o.pod) || len(o.pod.Finalizers) == 0 {
+		return false
+	}
+
+	// A dead node reports the end of its containers only when it is back, long after they have stopped.
+	if o.kind == status.DeadNode {
+		return t.cfg.Clock.Since(o.pod.DeletionTimestamp.Time) >= stopsWithin
+	}
+	return t.cannotStop(o.pod)
 }
 
 // describeOwner names a pod's controller. A pod that was rebuilt from the record of a move may have only its kind.
