@@ -4,6 +4,7 @@
 # so that a change of leader neither resolves an alert nor starts its "for" again.
 #
 # An alert is critical if a person must look now. HASidecarPodDown pages for an outage, so its causes are warnings.
+# None has the severity info, which kube-prometheus-stack suppresses unless a more severe alert fires too.
 groups:
   - name: ha-sidecar.replicas
     rules:
@@ -98,7 +99,7 @@ groups:
             kubectl ha-sidecar status {{ if eq $labels.pod_namespace "" "_other" }}-A{{ else }}-n {{ $labels.pod_namespace }}{{ end }}
       - alert: HASidecarPodMoved
         expr: max(max_over_time(ha_sidecar_moved_volumes_last_hour{job="$job"}[2m])) > 0
-        labels: {severity: info}
+        labels: {severity: warning}
         annotations:
           summary: A pod was moved.
           description: "Volumes moved in the last hour: {{ $value }}. kubectl ha-sidecar status -A names their pods. Find out what failed."
@@ -141,14 +142,14 @@ groups:
       - alert: HASidecarFailureNotCovered
         expr: max by (failure, reason) (max_over_time(ha_sidecar_unprotected_pods{job="$job", reason=~"NoFence|AttachNotRequired|NotMonitored"}[5m])) > 0
         for: 1h
-        labels: {severity: info}
+        labels: {severity: warning}
         annotations:
           summary: The installation lacks a fence or a node monitor.
           description: "Pods that would stay after the failure {{ $labels.failure }}, for the reason {{ $labels.reason }}: {{ $value }}."
       - alert: HASidecarNotEnforcing
         expr: max by (mode) (ha_sidecar_failover_info{job="$job", mode!="enforce"})
         for: 1h
-        labels: {severity: info}
+        labels: {severity: warning}
         annotations:
           summary: ha-sidecar moves no pods.
           description: The failover mode is {{ $labels.mode }}.

@@ -23,7 +23,6 @@
 {{- if and (eq $rule.alert "HASidecarNotEnforcing") $mayLoseEnforce }}
 {{- $_ := set $rule "expr" (printf `absent(ha_sidecar_failover_info{job=%q, mode="enforce"})` $job) }}
 {{- $_ = set $rule "for" "10m" }}
-{{- $_ = set $rule.labels "severity" "warning" }}
 {{- $_ = set $rule.annotations "description" "The chart says enforce, but no replica enforces. The last upgrade of the driver probably lacked the post-renderer or its arguments." }}
 {{- end }}
 {{- $_ := merge $rule.labels (dict "namespace" $.Release.Namespace "job" $job "driver" (include "ha-sidecar.driverName" $)) }}
