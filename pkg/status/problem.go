@@ -76,8 +76,9 @@ const (
 	AddonsLeaseLong      = "AddonsLeaseLong"
 	FenceHitsCephDaemons = "FenceHitsCephDaemons"
 
-	WebhookUnchecked   = "WebhookUnchecked"
-	DNSOnOneNode       = "DNSOnOneNode"
-	ShutdownNotTrusted = "ShutdownNotTrusted"
-	DeletionNotTrusted = "DeletionNotTrusted"
+	WebhookUnchecked    = "WebhookUnchecked"
+	DNSOnOneNode        = "DNSOnOneNode"
+	PrometheusOnOneNode = "PrometheusOnOneNode"
+	ShutdownNotTrusted  = "ShutdownNotTrusted"
+	DeletionNotTrusted  = "DeletionNotTrusted"
 )

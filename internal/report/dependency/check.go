@@ -8,17 +8,18 @@
 //
 // The files are:
 //
-//	check.go     the check, and what its result does to the forecasts
-//	replicas.go  where the pods of a service run, and whether they would be replaced; DNS and ha-sidecar itself
-//	controlplane.go whether etcd and the API server survive a node
-//	webhooks.go  admission webhooks that fail closed
-//	requests.go  which requests of a move a webhook intercepts
-//	attachers.go the drivers' own attachers
-//	operators.go the operators that alone recreate their pods
-//	needs.go     which of these pods a stalled move waits for
-//	networkfence.go csi-addons, and the daemons of Ceph
-//	drivers.go   what the catalog knows of the drivers
-//	platform.go  the settings that the nodes' platform calls for
+//	check.go         the check, and what its result does to the forecasts
+//	replicas.go      where the pods of a service run, and whether they would be replaced; ha-sidecar itself
+//	controlplane.go  whether etcd and the API server survive a node
+//	webhooks.go      admission webhooks that fail closed
+//	requests.go      which requests of a move a webhook intercepts
+//	attachers.go     the drivers' own attachers
+//	operators.go     the operators that alone recreate their pods
+//	services.go      DNS and Prometheus
+//	needs.go         which of these pods a stalled move waits for
+//	networkfence.go  csi-addons, and the daemons of Ceph
+//	drivers.go       what the catalog knows of the drivers
+//	platform.go      the settings that the nodes' platform calls for
 package dependency
 
 import (
@@ -144,6 +145,7 @@ func (c *Checker) Check(ctx context.Context) Result {
 	run.checkDrivers()
 	run.checkOperators()
 	run.checkDNS()
+	run.checkPrometheus()
 	run.checkPlatforms()
 	return run.result
 }

@@ -43,6 +43,8 @@ func aPod(kind, app, node string, edits ...func(*v1.Pod)) *v1.Pod {
 
 func unready(pod *v1.Pod) { pod.Status.ContainerStatuses[0].Ready = false }
 
+func asPrometheus(pod *v1.Pod) { pod.Labels["app.kubernetes.io/name"] = "prometheus" }
+
 func aWebhook(resource string, edits ...func(*admissionv1.MutatingWebhook)) runtime.Object {
 	h := admissionv1.MutatingWebhook{Name: "guard.example.com", Rules: []admissionv1.RuleWithOperations{{
 		Operations: []admissionv1.OperationType{"*"},
@@ -145,6 +147,8 @@ func TestWhatAMoveDependsOn(t *testing.T) {
 		"long lease out of sight":        {objects{aLease("elsewhere", 137)}, fine + " AttacherLeaseLong?"},
 
 		"one DNS pod":                 {objects{on("kube-dns", "n1")}, fine + " DNSOnOneNode?"},
+		"one Prometheus":              {objects{on("server", "n1", asPrometheus)}, fine + " PrometheusOnOneNode?"},
+		"two of Prometheus":           {objects{on("server", "n1", asPrometheus), on("server", "n2", asPrometheus)}, fine},
 		"one ha-sidecar":              {objects{on("ha", "n1")}, "Blocked Moves"},
 		"ha-sidecar in a StatefulSet": {objects{aPod("StatefulSet", "ha", "n1")}, "Blocked Moves"},
 		"ha-sidecar with a standby":   {objects{on("ha", "n1"), on("ha", "n2")}, fine},

@@ -14,7 +14,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
-	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 // replicas are the ready pods of one service, sorted by name.
@@ -166,21 +165,4 @@ func (c *check) checkOwnReplicas() {
 
 	r.message = "all ready replicas of ha-sidecar are on node " + node + "; if that node died, " + then
 	c.result.risks = append(c.result.risks, r)
-}
-
-func isDNS(pod *v1.Pod) bool {
-	return pod.Namespace == metav1.NamespaceSystem && slices.Contains([]string{"kube-dns", "coredns"}, pod.Labels["k8s-app"])
-}
-
-// checkDNS warns if all ready DNS pods are on one node. It changes no forecast, since it is not known whether the
-// driver resolves names.
-func (c *check) checkDNS() {
-	node := c.readyAmong(filter(c.allPods, isDNS)).onlyNode()
-	if node != "" {
-		c.warn(status.Problem{
-			Code:    status.DNSOnOneNode,
-			Message: "all ready pods of the cluster's DNS are on node " + node + "; if that node died, a driver or a fence that needs them would wait for their replacement",
-			Remedy:  "run two replicas of the DNS server, on different nodes",
-		})
-	}
 }
