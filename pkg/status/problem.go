@@ -56,6 +56,7 @@ const (
 	HoldNotTolerated       = "HoldNotTolerated"
 	NodeCannotMount        = "NodeCannotMount"
 	DriverBlocksNodes      = "DriverBlocksNodes"
+	VolumesOnOneNode       = "VolumesOnOneNode"
 	UnknownAnnotation      = "UnknownAnnotation"
 	MisplacedAnnotation    = "MisplacedAnnotation"
 	InvalidAnnotation      = "InvalidAnnotation"

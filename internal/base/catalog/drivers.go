@@ -52,6 +52,8 @@ type Driver struct {
 	OnNodes bool
 	// Local is true if each volume is on the disks of one node, so that no fence can move its pod.
 	Local bool
+	// CopiesParameter is the parameter of a StorageClass that says on how many nodes a volume is stored.
+	CopiesParameter string
 	// OwnFailover names what moves the pods of a dead node without ha-sidecar.
 	OwnFailover string
 	// TurnOn says how to turn OwnFailover on, if it is off by default.
@@ -132,15 +134,16 @@ var Drivers = []Driver{
 		Loses:         "the writes that a cut-off node has acknowledged from its own replica",
 		TurnOn:        "set node-down-pod-deletion-policy to delete-both-statefulset-and-deployment-pod (docs/setup/longhorn.md)",
 
+		CopiesParameter:   "numberOfReplicas",
 		TolerationSetting: "Longhorn's setting taint-toleration",
 	},
 	{
 		Title: "LINSTOR", Names: []string{"linstor"}, Fence: NoFence, OnNodes: true, OwnFailover: "the HA controller of Piraeus",
 		Unpublish: "reports a detach while a node with a replica still uses the volume",
 	},
-	{Title: "Portworx", Names: []string{"portworx"}, Fence: NoFence, OnNodes: true, OwnFailover: "Stork", Unpublish: noAttachments},
+	{Title: "Portworx", Names: []string{"portworx"}, Fence: NoFence, OnNodes: true, OwnFailover: "Stork", CopiesParameter: "repl", Unpublish: noAttachments},
 	{
-		Title: "Mayastor", Names: []string{"mayastor"}, Fence: NoFence, OnNodes: true,
+		Title: "Mayastor", Names: []string{"mayastor"}, Fence: NoFence, OnNodes: true, CopiesParameter: "repl",
 		Unpublish: "reports a detach while the target on an unreachable node still takes writes",
 	},
 	{Title: "democratic-csi, Synology, Ceph's gateways", Names: []string{"democratic-csi", "synology", "csi.ceph.com"}, Fence: NoFence, Unpublish: revokesNothing},

@@ -16,6 +16,7 @@
 //	annotations.go  finds settings that have no effect
 //	plugins.go      finds node plugins that a hold would keep off a node
 //	blocked.go      finds nodes that the storage refuses, and drivers that cause that
+//	copies.go       finds StorageClasses that keep a volume on one node
 //	down.go         adds the pods that are down now, and the overdue waits
 //	report.go       answers a request with that, the nodes and the moves
 //	pastmoves.go    reads the records of the moves that have ended
@@ -291,7 +292,7 @@ func (s *Surveyor) refresh(ctx context.Context) (ok bool) {
 	}
 
 	next.protection = s.count(next.pods)
-	next.problems = limitProblems(slices.Concat(found.Problems, s.checkUnmountable(), s.checkDriverFencing(), s.checkPlugins(), s.checkAnnotations()))
+	next.problems = limitProblems(slices.Concat(found.Problems, s.checkUnmountable(), s.checkDriverFencing(), s.checkCopies(), s.checkPlugins(), s.checkAnnotations()))
 	next.took = s.cfg.Clock.Since(next.at)
 	s.last.Store(next)
 	klog.FromContext(ctx).V(5).Info("Surveyed the pods", "pods", len(next.pods), "took", next.took)
