@@ -61,7 +61,7 @@ type Instance struct {
 	SurveyedAt time.Time `json:"surveyedAt,omitzero"`
 
 	Breaker Breaker `json:"breaker,omitzero"`
-	// Nodes are those that are held or not monitored.
+	// Nodes are those that are not Ready, held or not monitored.
 	Nodes   []Node   `json:"nodes,omitempty"`
 	Moves   []Move   `json:"moves,omitempty"`
 	Outages []Outage `json:"outages,omitempty"`
@@ -92,6 +92,8 @@ type Breaker struct {
 // Node is a node that needs attention.
 type Node struct {
 	Name string `json:"name"`
+	// NotReadySince is zero while the node is Ready.
+	NotReadySince time.Time `json:"notReadySince,omitzero"`
 	// Hold says why pods are kept off the node, and what ends that.
 	Hold      string    `json:"hold,omitempty"`
 	HeldSince time.Time `json:"heldSince,omitzero"`

@@ -155,7 +155,8 @@ func (sc screen) showInstance(in status.Instance) {
 	case sc.now.Sub(in.SurveyedAt) > time.Minute && sc.about.isEverything():
 		sc.setting("Pods:", "counted %s ago, and again on the nodes that have changed; pod/NAME and node/NAME are always current", sc.age(in.SurveyedAt))
 	}
-	sc.showBreaker(in.Breaker)
+	sc.showBreaker(in.Breaker, in.Nodes)
+	sc.showDeadNodes(in.Nodes)
 	sc.showNodes(in.Nodes, in.Waits)
 }
 
@@ -171,7 +172,15 @@ func (sc screen) showMode(in status.Instance) {
 	sc.setting("Fence:", "%s", in.Fence)
 }
 
-func (sc screen) showBreaker(b status.Breaker) {
+func (sc screen) showBreaker(b status.Breaker, nodes []status.Node) {
+	// The limit also leaves out a node that is off or cordoned. Without it, the numbers would not add up to the cluster.
+	b.Excluded = slices.Clone(b.Excluded)
+	for _, n := range nodes {
+		if !n.NotReadySince.IsZero() && !slices.Contains(b.Failing, n.Name) && !slices.Contains(b.Excluded, n.Name) {
+			b.Excluded = append(b.Excluded, n.Name)
+		}
+	}
+
 	failing := fmt.Sprintf("%d of %s failing, limit %d", len(b.Failing), count(b.Nodes, "node"), b.Limit)
 	if down := len(b.Excluded); down > 0 {
 		failing = fmt.Sprintf("%d of %s down (%s); %d of the other %d failing, limit %d",
@@ -192,6 +201,16 @@ func (sc screen) showBreaker(b status.Breaker) {
 	default:
 		sc.setting(label, "%s; %s", b.State, failing)
 	}
+}
+
+func (sc screen) showDeadNodes(nodes []status.Node) {
+	dead := slices.DeleteFunc(slices.Clone(nodes), func(n status.Node) bool { return n.NotReadySince.IsZero() })
+	label := "Not Ready:"
+	for _, n := range firstRows(sc, dead) {
+		sc.setting(label, "%s for %s", sc.paint(red, n.Name), sc.age(n.NotReadySince))
+		label = ""
+	}
+	sc.showOmitted(settingColumn, len(dead))
 }
 
 // showNodes says "none" only if it has been given all nodes.

@@ -2,6 +2,7 @@ package statuscmd
 
 import (
 	"testing"
+	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -21,4 +22,13 @@ func TestBreakerNamesTheNodesThatItLeavesOut(t *testing.T) {
 	newFixture(t).install(r)
 
 	run(t, "status").want(t, 0, "1 of 3 nodes down (worker-1); 0 of the other 2 failing, limit 1")
+}
+
+func TestNodeThatIsOffIsNamedAndCounted(t *testing.T) {
+	r := clusterReport(protectedPod)
+	r.Instance.Breaker = status.Breaker{State: "closed", Nodes: 2, Limit: 1}
+	r.Instance.Nodes = []status.Node{{Name: "worker-3", NotReadySince: now.Add(-13 * time.Hour)}}
+	newFixture(t).install(r)
+
+	run(t, "status").want(t, 0, "1 of 3 nodes down (worker-3); 0 of the other 2 failing", "Not Ready: worker-3 for 13h")
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -178,17 +179,22 @@ func claimOf(pv *v1.PersistentVolume) string {
 	return pv.Spec.ClaimRef.Namespace + "/" + pv.Spec.ClaimRef.Name
 }
 
-// describeNodes returns those of the nodes that are held or not monitored.
+// describeNodes returns those of the nodes that are not Ready, held or not monitored.
 func (s *Surveyor) describeNodes(names []string) (nodes []status.Node) {
 	explained := s.explainHolds()
 	for _, name := range slices.Sorted(slices.Values(names)) {
 		described := status.Node{Name: name, Unmonitored: s.cfg.Unmonitored(name)}
-		if node := get[v1.Node](s.nodes, name); s.isHeld(node) {
+		node := get[v1.Node](s.nodes, name)
+		if state := nodestate.Reported(node); node != nil && !state.Ready() && !nodestate.IsJoining(node) {
+			described.NotReadySince = state.Since
+		}
+		if s.isHeld(node) {
 			h := hold.Of(node, s.cfg.Drivers.Name())
 			described.Hold = cmp.Or(explained[name], explainHold(h))
 			described.HeldSince = h.Record.Time.Time
 		}
-		if described.Hold+described.Unmonitored != "" {
+
+		if described != (status.Node{Name: name}) {
 			nodes = append(nodes, described)
 		}
 	}

@@ -3,6 +3,7 @@ package model
 import (
 	"context"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 func TestDevicesAreCheckedHourly(t *testing.T) {
@@ -120,4 +122,17 @@ func TestBadChangeKeepsTheLastGoodFile(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDeadNodeIsNamedAlthoughNoPodIsDown(t *testing.T) {
+	play(t, onlyDetach, func(w *world) {
+		w.each(w.shutDown, "n1")
+		w.run(time.Hour)
+
+		in := w.status().Instance
+		dead := slices.DeleteFunc(in.Nodes, func(n status.Node) bool { return n.NotReadySince.IsZero() })
+		if len(dead) != 1 || dead[0].Name != "n1" || time.Since(dead[0].NotReadySince) < 59*time.Minute {
+			t.Errorf("the nodes that are not Ready are %+v", dead)
+		}
+	})
 }
