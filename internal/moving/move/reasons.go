@@ -139,6 +139,7 @@ const (
 	AwaitingKubelet Reason = "AwaitingKubelet"
 	CannotStart     Reason = "CannotStart"
 	NodeFlaps       Reason = "NodeFlaps"
+	LocalVolume     Reason = "LocalVolume"
 	SecondWriter    Reason = "SecondWriter"
 )
 

@@ -115,6 +115,7 @@ var rows = slices.Concat(waits, []Row{
 		Prevention: "to accept that loss and move the pod at once, label its template ha-sidecar.io/failover=enabled",
 	},
 	{Reason: SharedVolume, Effect: Refuses, EndsIfOff: true, Meaning: "the pod shares a volume that only one node may write with a pod that stays", Remedy: "see the events of that pod"},
+	{Reason: LocalVolume, Effect: Refuses, Meaning: "a volume of the pod is on the disks of its dead node", Remedy: "repair the node"},
 	{Reason: "NowhereToGo", Effect: Refuses, Action: AddNode, Meaning: "no other node can run the pod", Remedy: "add, uncordon or repair a node that fits the pod and reaches its volumes"},
 	{Reason: StaysPending, Effect: Refuses, Meaning: "the pod would be deleted, but no node can run it beside the other pods of its failed node", Remedy: "add capacity for the pods of one node"},
 	{Reason: ToleratesHold, Effect: Refuses, Meaning: "the pod tolerates the hold, so its successor could be scheduled to the failed node", Remedy: "limit the pod's tolerations to the keys that it needs"},

@@ -2,6 +2,7 @@ package move
 
 import (
 	"cmp"
+	"fmt"
 
 	v1 "k8s.io/api/core/v1"
 
@@ -17,6 +18,8 @@ type Subject struct {
 	// Confirmable is true if confirm-off would accept the node, and change something. Only status sets it, so no event
 	// advises that command.
 	Confirmable bool
+	// SilentTogether counts the nodes that stopped responding at about the same time as this one, including itself.
+	SilentTogether int
 	// Spared is why the machine must not be switched off, or "".
 	Spared string
 	// FailedPeer is what is wrong with another member of the control plane, if the node is one.
@@ -67,7 +70,8 @@ func (s Subject) whyKeptOn() string {
 func (f Finding) WayOut(s Subject, pod *v1.Pod) (remedy, command string) {
 	switch row := f.Reason.Row(); {
 	case row.EndsIfOff && s.Confirmable && s.whyKeptOn() == "":
-		return "make sure that the machine of node " + s.Node + " is off, and only then confirm it; a machine that still runs can destroy the data", ConfirmOff + " " + s.Node
+		repair := cmp.Or(s.checkNetwork(), "repair node "+s.Node)
+		return repair + "; or make sure that the machine of node " + s.Node + " is off, and only then confirm it; a machine that still runs can destroy the data", ConfirmOff + " " + s.Node
 	case row.Action == Uncordon && s.Spared == "":
 		command = "kubectl uncordon " + s.Node
 	case row.Action == Resume && s.NodePaused:
@@ -121,10 +125,18 @@ func (f Finding) RemedyFor(s Subject) string {
 	case !s.Confirmable && !s.NodeDeleted:
 		return remedy
 	case s.whyKeptOn() != "":
-		remedy = cmp.Or(f.Remedy, "repair the node without stopping it")
+		remedy = cmp.Or(f.Remedy, s.checkNetwork(), "repair the node without stopping it")
 		return "do not switch off node " + s.Node + ", because " + s.whyKeptOn() + "; " + remedy + "; if its machine is off already, " + s.declareOff()
 	}
 	return Join("; or ", remedy, "make sure that the machine is off, and "+s.declareOff())
+}
+
+// checkNetwork words the repair of nodes that went silent together, or returns "". Their machines probably still run.
+func (s Subject) checkNetwork() string {
+	if s.SilentTogether < 2 {
+		return ""
+	}
+	return fmt.Sprintf("%d nodes stopped responding together, so first check the network and the power supply of these nodes", s.SilentTogether)
 }
 
 // declareOff words the step that frees the pods of a machine that is off. It is confirm-off, unless that would do harm

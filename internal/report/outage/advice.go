@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"slices"
 	"sync"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
@@ -23,10 +25,16 @@ func (t *Tracker) Subjects() func(node string) move.Subject {
 	troubles := t.cfg.Failover.Troubles()
 	plane := sync.OnceValue(t.findControlPlane)
 	local := sync.OnceValue(t.findLocalData)
+	heartbeats := sync.OnceValue(t.findLastHeartbeats)
 
 	return func(node string) move.Subject {
 		if _, known := subjects[node]; !known {
-			subjects[node] = t.subjectOf(node, troubles.ByNode[node], plane(), local)
+			s := t.subjectOf(node, troubles.ByNode[node], plane(), local)
+			if s.Confirmable {
+				_, heartbeat := t.stateOf(node)
+				s.SilentTogether = countAround(heartbeats(), heartbeat)
+			}
+			subjects[node] = s
 		}
 		return subjects[node]
 	}
@@ -77,6 +85,24 @@ func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane
 		s = s.WithVetoes(t.reader.VetoesOn(t.allPodsOn(name), t.reader.FailureOf(node, t.cfg.Clock.Now())))
 	}
 	return s
+}
+
+// findLastHeartbeats returns when each silent node last renewed its Lease, in order.
+func (t *Tracker) findLastHeartbeats() (heartbeats []time.Time) {
+	for name := range t.troubledNodes() {
+		if state, heartbeat := t.stateOf(name); state.Unknown() && !heartbeat.IsZero() {
+			heartbeats = append(heartbeats, heartbeat)
+		}
+	}
+	slices.SortFunc(heartbeats, time.Time.Compare)
+	return heartbeats
+}
+
+// countAround counts the sorted times that the limit would take for one failure with the given one.
+func countAround(times []time.Time, at time.Time) int {
+	first, _ := slices.BinarySearchFunc(times, at.Add(-budget.Together), time.Time.Compare)
+	end, _ := slices.BinarySearchFunc(times, at.Add(budget.Together), time.Time.Compare)
+	return end - first
 }
 
 // findDataAtRisk describes the data that a stop of the node's machine would erase, or returns "".

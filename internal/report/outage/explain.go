@@ -182,7 +182,9 @@ func (e explanation) withFenceWait(w status.Wait) explanation {
 // explainByObjects explains an outage by the pod, its node and its VolumeAttachments alone.
 func (t *Tracker) explainByObjects(o *outage) explanation {
 	starting := explanation{step: status.Starting}
-	switch {
+	switch local := t.findLocalVolume(o); {
+	case local != nil:
+		return explainLocalVolume(o, local)
 	case o.gone:
 		return explanation{step: status.Starting, why: t.explainNoSuccessor(o.pod)}
 	case o.runsTwice:
@@ -190,7 +192,7 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 			"the pod may still write its volume on node "+o.node+", and "+describeOwner(o.pod)+" has started a second copy on another node")
 	case o.pod.Spec.NodeName == o.node && !o.stayed && !slices.ContainsFunc(t.reader.VolumesOf(o.pod), t.isOurs):
 		return explanation{step: status.Refused, why: move.Finding{
-			Reason: move.NotWatched, Detail: move.Join(", and ", o.detail, "the pod has no CSI volume, so ha-sidecar does not move it"),
+			Reason: move.NotWatched, Detail: move.Join(", and ", o.detail, "ha-sidecar watches no volume of the pod, so it does not move it"),
 		}}
 	case !isActive(o.pod):
 		return t.explainStop(o)

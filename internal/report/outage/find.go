@@ -281,21 +281,24 @@ func (t *Tracker) hasLostItsVolumes(o, earlier outage) bool {
 	return earlier.pod != nil && isReplaced && hasEphemeralVolume(o.pod) && len(t.reader.VolumesOf(o.pod)) == 0
 }
 
-// isListed reports whether this installation reports the outage. ha-sidecar cluster also reports the pods that a dead
-// node keeps down with an in-tree volume, such as nfs. It does not move them, but confirm-off does.
+// isListed reports whether this installation reports the outage. That includes the pods on a dead node which no
+// installation moves, as with a local volume or in-tree nfs, because nothing else would page for them.
 func (t *Tracker) isListed(o outage) bool {
-	owner := t.owningPod(o.pod)
-	if t.reader.Covers(o.pod, owner, t.isOurs) {
-		return true
+	isWatched := t.isOurs
+	if o.kind == status.DeadNode && !slices.ContainsFunc(t.reader.VolumesOf(o.pod), t.isOfOtherInstallation) {
+		isWatched = func(*v1.PersistentVolume) bool { return true }
 	}
+	return t.reader.Covers(o.pod, t.owningPod(o.pod), isWatched)
+}
 
-	isCSIOrLocal := func(pv *v1.PersistentVolume) bool {
-		return kube.CSISource(pv) != nil || pv.Spec.Local != nil || pv.Spec.HostPath != nil
-	}
-	if !t.cfg.Drivers.IsCluster() || o.kind != status.DeadNode || slices.ContainsFunc(t.reader.VolumesOf(o.pod), isCSIOrLocal) {
+// isOfOtherInstallation reports whether another ha-sidecar may move a volume. A sidecar must assume that of each other
+// CSI driver.
+func (t *Tracker) isOfOtherInstallation(pv *v1.PersistentVolume) bool {
+	source := kube.CSISource(pv)
+	if source == nil || t.isOurs(pv) {
 		return false
 	}
-	return t.reader.Covers(o.pod, owner, func(*v1.PersistentVolume) bool { return true })
+	return !t.cfg.Drivers.IsCluster() || t.cfg.Drivers.HasSidecar(source.Driver)
 }
 
 // owningPod returns the pod whose opt-out a pod inherits, or nil.

@@ -18,6 +18,7 @@
 //	owners.go      decides whether a pod that has ended needs a successor
 //	explain.go     adds the step, and what it waits for; waits.go adds the deadline of that wait
 //	causes.go      finds what lies behind that wait, such as a mass failure or an attacher that hangs
+//	localvolumes.go explains the pods whose data is on their dead node
 //	pager.go       has the rules for when an outage pages, with the facts of maintenance.go and workload.go
 //	describe.go    words the outage, and adds the next step or the remedy
 //	advice.go      finds the nodes where confirm-off or a reboot would fail or do harm

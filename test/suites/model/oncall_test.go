@@ -180,28 +180,75 @@ func TestDeniedEvictionHasItsCommandAtOnce(t *testing.T) {
 	}
 }
 
-func TestPodWithAnInTreeVolumeIsDownOnADeadNode(t *testing.T) {
+func TestPodThatIsNeverMovedIsDownOnADeadNode(t *testing.T) {
+	type source = v1.PersistentVolumeSource
 	for name, c := range map[string]struct {
-		source v1.PersistentVolumeSource
-		want   string
+		source          source
+		reason, command string
 	}{
-		"nfs":                                 {v1.PersistentVolumeSource{NFS: &v1.NFSVolumeSource{Server: "nas", Path: "/"}}, confirmN0},
-		"iscsi":                               {v1.PersistentVolumeSource{ISCSI: &v1.ISCSIPersistentVolumeSource{TargetPortal: "san"}}, confirmN0},
-		"a local volume can run nowhere else": {v1.PersistentVolumeSource{Local: &v1.LocalVolumeSource{Path: "/"}}, ""},
+		"nfs":            {source{NFS: &v1.NFSVolumeSource{Server: "nas", Path: "/"}}, "NotWatched", confirmN0},
+		"iscsi":          {source{ISCSI: &v1.ISCSIPersistentVolumeSource{TargetPortal: "san"}}, "NotWatched", confirmN0},
+		"a local volume": {source{Local: &v1.LocalVolumeSource{Path: "/"}}, "LocalVolume", ""},
+		"local-path":     {source{HostPath: &v1.HostPathVolumeSource{Path: "/var/lib/rancher/k3s/storage/a"}}, "LocalVolume", ""},
+		"TopoLVM":        {source{CSI: &v1.CSIPersistentVolumeSource{Driver: "topolvm.io", VolumeHandle: "a"}}, "LocalVolume", ""},
 	} {
+		for installation, s := range map[string]setup{"cluster": onlyDetach, "sidecar": {sidecar: true, idle: true, noPower: true}} {
+			if s.sidecar && c.source.CSI != nil {
+				continue // it is left to the installation of that driver
+			}
+
+			t.Run(name+", "+installation, func(t *testing.T) {
+				s.prepare = func(w *world) { w.keepWorkloads("files-0") }
+				play(t, s, func(w *world) {
+					fakeapi.Edit(w.api, "", "files-0", func(pv *v1.PersistentVolume) { pv.Spec.PersistentVolumeSource = c.source })
+					w.each(isolate, "n0")
+
+					for _, d := range []time.Duration{2 * time.Minute, 5 * time.Minute} { // By then Kubernetes has deleted the pod.
+						w.run(d)
+						down := w.listedOutages()
+						if len(down) != 1 || down[0].Reason != c.reason || down[0].Command != c.command || !down[0].Pages || !w.pages() {
+							t.Fatalf("the outages are %s", describeOutages(down...))
+						}
+						if remedy := down[0].Remedy; !strings.HasPrefix(remedy, "repair node n0") || strings.Contains(remedy, "confirm") != (c.command != "") {
+							t.Errorf("the remedy is %q", remedy)
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestNetworkIsNamedFirstIfNodesGoSilentTogether(t *testing.T) {
+	for name, s := range map[string]setup{"no fence": {noPower: true}, "a storage fence": onlyDetach, "the power fence": {}} {
 		t.Run(name, func(t *testing.T) {
-			play(t, onlyDetach, func(w *world) {
-				fakeapi.Edit(w.api, "", "files-0", func(pv *v1.PersistentVolume) { pv.Spec.PersistentVolumeSource = c.source })
-				w.each(isolate, "n0")
-				for _, d := range []time.Duration{2 * time.Minute, 5 * time.Minute} { // By then Kubernetes has deleted the pod.
-					w.run(d)
-					if o := w.outageOf("files-0"); o.Command != c.want || w.pages() != (c.want != "") {
+			s.defaultLimit = true
+			play(t, s, func(w *world) {
+				w.run(time.Minute)
+				w.each(isolate, "n0", "n1", "n2")
+				w.run(3 * time.Minute)
+
+				for _, pod := range []string{"db-0", "db-1", "db-2"} {
+					if o := w.outageOf(pod); !strings.HasPrefix(o.Remedy, "3 nodes stopped responding together, so first check the network") {
 						t.Errorf("the outage is %+v", o)
 					}
 				}
 			})
 		})
 	}
+}
+
+func TestNetworkIsNotBlamedForNodesThatFailLongApart(t *testing.T) {
+	play(t, setup{noPower: true}, func(w *world) {
+		w.each(isolate, "n0")
+		w.run(10 * time.Minute)
+		w.each(isolate, "n1")
+		w.run(3 * time.Minute)
+
+		if o := w.outageOf("db-1"); !strings.HasPrefix(o.Remedy, "repair node n1") {
+			t.Errorf("the outage is %+v", o)
+		}
+	})
 }
 
 func TestNoSuccessorIsPromisedForACompletedPod(t *testing.T) {

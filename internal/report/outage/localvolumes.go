@@ -1,0 +1,46 @@
+package outage
+
+import (
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// findLocalVolume returns a volume of the pod that is on the disks of its dead node, or nil.
+func (t *Tracker) findLocalVolume(o *outage) *v1.PersistentVolume {
+	if state, _ := t.stateOf(o.node); o.kind != status.DeadNode || state.Phase() == nodestate.Up {
+		return nil
+	}
+
+	// A hostPath without an affinity keeps no pod from starting elsewhere, and a power fence moves it with our volumes.
+	isMoved := len(t.ourVolumesOf(o.pod)) > 0
+	runsElsewhere := o.pod.Spec.NodeName != "" && o.pod.Spec.NodeName != o.node
+
+	for _, pv := range t.reader.VolumesOf(o.pod) {
+		isLeftBehind := isMoved && pv.Spec.HostPath != nil && pv.Spec.NodeAffinity == nil
+		if isLocal(pv) && !isLeftBehind && !runsElsewhere {
+			return pv
+		}
+	}
+	return nil
+}
+
+func isLocal(pv *v1.PersistentVolume) bool {
+	if source := kube.CSISource(pv); source != nil {
+		return catalog.DriverNamed(source.Driver).Local
+	}
+	return pv.Spec.Local != nil || pv.Spec.HostPath != nil
+}
+
+// explainLocalVolume overrules all controllers: no fence and no confirm-off brings the data to another node.
+func explainLocalVolume(o *outage, pv *v1.PersistentVolume) explanation {
+	return explanation{step: status.Refused, final: true, why: move.Finding{
+		Reason: move.LocalVolume,
+		Detail: move.Join(", and ", o.detail, "PersistentVolume "+pv.Name+" is on the disks of that node, so no other node can run the pod"),
+		Remedy: "repair node " + o.node + "; if its disks are lost, restore the data from a backup into a new claim",
+	}}
+}
