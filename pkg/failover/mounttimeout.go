@@ -28,7 +28,7 @@ func checkMountEvictionIsHarmless(s situation, m *plannedMove) move.Findings {
 		}
 	}
 
-	const repair = "read the pod's FailedMount events, and repair the storage or the node's path to it"
+	const repair = "read the pod's events, and repair the storage or the node's path to it"
 	for _, p := range m.pods {
 		if loss := move.LossByDeletion(p.pod); loss != "" {
 			return keepWaitingPod(s, m, loss, repair)
@@ -78,7 +78,7 @@ func checkMountTimeout(s situation, m *plannedMove, vol *member) move.Findings {
 		works = elsewhere.runs
 	}
 	if usedElsewhere && !works {
-		return keepWaitingPod(s, m, "no pod on another node is Ready with a volume of its driver and StorageClass", "check the storage system, and the pod's FailedMount events")
+		return keepWaitingPod(s, m, "no pod on another node is Ready with a volume of its driver and StorageClass", "check the storage system, and the pod's events")
 	}
 
 	// After an outage of the storage, the kubelets retry up to two minutes apart. This one will probably succeed too.

@@ -23,6 +23,7 @@ type listers struct {
 
 	podsByClaim kube.Index[v1.Pod]
 	podsByNode  kube.Index[v1.Pod]
+	vasByVolume kube.Index[storagev1.VolumeAttachment]
 }
 
 func (l *listers) claim(namespace, name string) *v1.PersistentVolumeClaim {

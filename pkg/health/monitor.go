@@ -107,6 +107,10 @@ func New(cfg Config) (*Monitor, error) {
 	if err != nil {
 		return nil, fmt.Errorf("health: %w", err)
 	}
+	vasByVolume, err := kube.AttachmentsBySource(cfg.Informers.Storage().V1().VolumeAttachments().Informer())
+	if err != nil {
+		return nil, fmt.Errorf("health: %w", err)
+	}
 
 	metrics, err := newMetrics(cfg.Registry)
 	if err != nil {
@@ -126,6 +130,7 @@ func New(cfg Config) (*Monitor, error) {
 
 			podsByClaim: podsByClaim,
 			podsByNode:  podsByNode,
+			vasByVolume: vasByVolume,
 		},
 		tracker: newTracker(rules{
 			confirmations: cfg.Confirmations,

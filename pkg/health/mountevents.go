@@ -19,6 +19,9 @@ const (
 	reasonFailedMount = "FailedMount"
 	reasonFailedMap   = "FailedMapVolume"
 
+	// reasonFailedAttach is that of kube-controller-manager's event, which it repeats at the same pace.
+	reasonFailedAttach = "FailedAttachVolume"
+
 	// A mount counts as failing once its errors span more than mountFailureFactor times Config.ConfirmAfter, a minute by default.
 	mountFailureFactor = 6
 	// slowMountFactor replaces that while the driver may still be at work, as in a check of the filesystem. The first such
@@ -36,14 +39,16 @@ var (
 var reasonsAfterMount = []string{"Pulling", "Pulled", "Started", "FailedCreatePodSandBox"}
 
 // lastingMountError returns the last error of a mount that has failed for long enough by the kubelet's clock, and a
-// summary of all its errors. Otherwise the message is empty.
-func lastingMountError(events []v1.Event, w mountWait, confirmAfter time.Duration) (message string, errs volume.MountErrors) {
+// summary of all its errors. Otherwise the message is empty. While the driver refuses to attach the volume, those errors
+// count too.
+func lastingMountError(events []v1.Event, w mountWait, attachFails bool, confirmAfter time.Duration) (message string, errs volume.MountErrors) {
 	events = slices.DeleteFunc(slices.Clone(events), func(e v1.Event) bool { return e.InvolvedObject.UID != w.uid })
 	mountedAt := lastMountedAt(events)
 
 	for i := range events {
 		e := &events[i]
-		if !isMountError(e) || !e.LastTimestamp.After(mountedAt) {
+		isError := isMountError(e) || attachFails && isAttachError(e)
+		if !isError || !e.LastTimestamp.After(mountedAt) {
 			continue
 		}
 
@@ -103,4 +108,11 @@ func lastMountedAt(events []v1.Event) (at time.Time) {
 func isMountError(e *v1.Event) bool {
 	failed := e.Reason == reasonFailedMount || e.Reason == reasonFailedMap
 	return failed && strings.Contains(e.Message, " failed for volume ") && !kube.NamesMissingObject(e.Message)
+}
+
+// isAttachError reports whether an event has the driver's final answer to an attach. A csi-attacher that does not answer
+// says nothing about the node, and neither does a call that is still running.
+func isAttachError(e *v1.Event) bool {
+	isOpen := stillAtWork.MatchString(e.Message) || strings.Contains(e.Message, "timed out waiting for")
+	return e.Reason == reasonFailedAttach && !isOpen && !kube.NamesMissingObject(e.Message)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -22,8 +23,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// The node monitor checks only mounted volumes, so a pod's events about failed mounts count as a report of their own.
-// It shows the pod as down. Whether the pod also moves is for pkg/failover to decide, and by default it does not.
+// The node monitor checks only mounted volumes, so a pod's events about failed attaches and mounts count as a report of
+// their own. It shows the pod as down. Whether the pod also moves is for pkg/failover to decide, and by default it
+// does not.
 
 // reasonMountFails is the reason of the condition made from those events.
 const reasonMountFails = "MountFails"
@@ -239,7 +241,7 @@ func (m *Monitor) readMount(ctx context.Context, w mountWait) ([]volume.Reading,
 		return nil, fmt.Errorf("listing the events of pod %s: %w", w.pod, err)
 	}
 
-	message, errs := lastingMountError(events.Items, w, m.cfg.ConfirmAfter)
+	message, errs := lastingMountError(events.Items, w, m.attachFails(w), m.cfg.ConfirmAfter)
 	if message == "" {
 		return nil, nil
 	}
@@ -247,6 +249,14 @@ func (m *Monitor) readMount(ctx context.Context, w mountWait) ([]volume.Reading,
 	reading.Mount = errs
 	reading.Conditions = []volume.Condition{{Kind: volume.Inaccessible, Reason: reasonMountFails, Message: text.Truncate(message, text.MaxMessage)}}
 	return []volume.Reading{reading}, nil
+}
+
+// attachFails reports whether the volume's attachment to the pod's node has an error. Once the volume is attached, the
+// kubelet may be checking its filesystem, and the earlier errors must not get the pod evicted.
+func (m *Monitor) attachFails(w mountWait) bool {
+	return slices.ContainsFunc(m.listers.vasByVolume(w.pv), func(va *storagev1.VolumeAttachment) bool {
+		return va.Spec.NodeName == w.key.Node && !va.Status.Attached && va.Status.AttachError != nil
+	})
 }
 
 // handleMountReport passes a report to the tracker. A successful mount matters only after a failure.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
@@ -205,6 +206,39 @@ func TestReportFromBeforeTheMountCountsWithFailingMounts(t *testing.T) {
 		}, func(r *fixture) {
 			r.waitIntervals(4)
 			r.wantVerdicts(want)
+		})
+	}
+}
+
+func TestAttachCountsAsAFailingMountOnlyWhileTheDriverRefusesIt(t *testing.T) {
+	const prefix = `AttachVolume.Attach failed for volume "pv" : `
+	refused := storagev1.VolumeAttachmentStatus{AttachError: &storagev1.VolumeError{Message: "no such host"}}
+
+	for name, c := range map[string]struct {
+		message    string
+		attachment storagev1.VolumeAttachmentStatus
+		fails      bool
+	}{
+		"refused":                   {prefix + "rpc error: code = NotFound desc = no such host", refused, true},
+		"attached since":            {prefix + "rpc error: code = NotFound desc = no such host", storagev1.VolumeAttachmentStatus{Attached: true}, false},
+		"no attacher answers":       {prefix + "timed out waiting for external-attacher of d CSI driver to attach volume vol", refused, false},
+		"the call is still running": {prefix + "rpc error: code = DeadlineExceeded desc = context deadline exceeded", refused, false},
+		"attached to another node":  {`Multi-Attach error for volume "pv" Volume is already exclusively attached to one node`, refused, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			pod := waitingPod("p", "pv")
+			event := failedMount(pod, "a", c.message, 0, 2*time.Minute)
+			event.Reason = "FailedAttachVolume"
+			va := newVA("pv", "n1")
+			va.Status = c.attachment
+
+			objects := []runtime.Object{newPV("pv", "vol"), newClaim("pv"), pod, va, event, newLease("n1", t0), nodeWith("n1", v1.ConditionTrue)}
+			run(t, nil, objects, func(r *fixture) {
+				r.waitIntervals(2)
+				if verdicts := r.monitor.Verdicts(); (len(verdicts) == 1 && verdicts[0].MountFails) != c.fails {
+					t.Errorf("the verdicts are %+v", verdicts)
+				}
+			})
 		})
 	}
 }

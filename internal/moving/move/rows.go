@@ -192,12 +192,12 @@ var rows = slices.Concat(waits, []Row{
 		Remedy:     "if you need the data, set the PersistentVolume's reclaim policy to Retain, and repair the pod's node; if not, delete the claim and the pod",
 		Prevention: "if you need the data, set the PersistentVolume's reclaim policy to Retain, and copy the data to a new claim",
 	},
-	{Reason: MountsNowhere, Effect: Refuses, Meaning: "the volume has failed to mount on two nodes, so no further node is tried", Remedy: "read the pod's FailedMount events, and check the volume's filesystem, its mount options and the storage system"},
+	{Reason: MountsNowhere, Effect: Refuses, Meaning: "the volume has failed to mount on two nodes, so no further node is tried", Remedy: "read the pod's events, and check the volume's filesystem, its mount options and the storage system"},
 	{
 		Reason: MountNotMoved, Effect: Refuses,
 		Meaning:    "the pod cannot mount, but it shares a volume with a pod that has started on its node, it tolerates the hold, or two attempts have not moved it",
-		Remedy:     "read the pod's FailedMount events; if its node is at fault, drain the node",
-		Prevention: "read the pod's FailedMount events",
+		Remedy:     "read the pod's events; if its node is at fault, drain the node",
+		Prevention: "read the pod's events",
 	},
 	{
 		Reason: CannotStop, Effect: Refuses, EndsIfOff: true, Action: Reboot,

@@ -103,12 +103,12 @@ func (t *Tracker) explainStart(pod *v1.Pod) explanation {
 			return e
 		}
 
-		detail := fmt.Sprintf("the pod waits for PersistentVolume %s to be attached to node %s", pv.Name, node)
+		e = e.because(move.AwaitingAttach, fmt.Sprintf("the pod waits for PersistentVolume %s to be attached to node %s", pv.Name, node))
 		if va != nil && va.Status.AttachError != nil {
-			e.failing = true
-			detail += ": " + text.Truncate(va.Status.AttachError.Message, maxQuote)
+			e.lastError = text.Truncate(va.Status.AttachError.Message, maxQuote)
+			e.why.Remedy = "the driver has answered with this error, so read its log, and check the storage system and its settings for node " + node
 		}
-		return e.because(move.AwaitingAttach, detail)
+		return e
 	}
 
 	// A working kubelet reports a pod at once, even before its volumes are attached.

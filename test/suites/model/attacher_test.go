@@ -28,6 +28,8 @@ type attacher struct {
 	down bool
 	// fails: the driver refuses to unpublish, and publishFails to publish.
 	fails, publishFails bool
+	// refusesNode is a node to which no volume can be published.
+	refusesNode string
 	// diesMidway: it restarts between the two writes that end a detach.
 	diesMidway bool
 	// attachTakes is the time from the creation of an attachment until its publish lands, even if it is deleted meanwhile.
@@ -62,10 +64,11 @@ func (w *world) publish(name string, va *storagev1.VolumeAttachment) {
 		w.attaching.Insert(va.UID)
 		w.editAttachment(name, func(va *storagev1.VolumeAttachment) { va.Finalizers = append(va.Finalizers, attacherFinalizer()) })
 	}
-	switch {
-	case w.attacher.publishFails && va.DeletionTimestamp != nil:
+	switch fails := w.attacher.publishFails || w.attacher.refusesNode == va.Spec.NodeName; {
+	case fails && va.DeletionTimestamp != nil:
 		w.attaching.Delete(va.UID)
-	case w.attacher.publishFails:
+	case fails:
+		w.reportFailedAttach(name, va)
 		if va.Status.AttachError == nil {
 			w.editAttachment(name, func(va *storagev1.VolumeAttachment) {
 				va.Status.AttachError = &storagev1.VolumeError{Time: metav1.Now(), Message: "the array is busy"}
@@ -75,6 +78,20 @@ func (w *world) publish(name string, va *storagev1.VolumeAttachment) {
 		w.attaching.Delete(va.UID)
 		w.storage.publish(publication{name, va.Spec.NodeName})
 		w.editAttachment(name, func(va *storagev1.VolumeAttachment) { va.Status = storagev1.VolumeAttachmentStatus{Attached: true} })
+	}
+}
+
+// reportFailedAttach is the attach-detach controller, which tries again at the pace of a kubelet.
+func (w *world) reportFailedAttach(name string, va *storagev1.VolumeAttachment) {
+	age := time.Since(va.CreationTimestamp.Time).Truncate(time.Second)
+	var failures int32
+	for mountRetryAfter(failures) < age {
+		failures++
+	}
+
+	isDue := mountRetryAfter(failures).Truncate(time.Second) == age
+	if pod := w.podOf(name); isDue && pod != nil && pod.Spec.NodeName == va.Spec.NodeName {
+		w.recordKubeletEvent(pod, "FailedAttachVolume", fmt.Sprintf("AttachVolume.Attach failed for volume %q : the array is busy", name))
 	}
 }
 

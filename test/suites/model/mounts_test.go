@@ -96,6 +96,48 @@ func TestPodThatCannotMountRunsElsewhere(t *testing.T) {
 	}
 }
 
+func TestPodThatCannotAttachIsTreatedLikeOneThatCannotMount(t *testing.T) {
+	s := withEachFence["detach"]
+	s.fixedPlacement = true // the scheduler prefers n4
+	addPod := func(w *world) {
+		w.attacher.refusesNode = "n4"
+		w.addWorkload("db-new", "n4", blockDriver)
+	}
+
+	t.Run("by default it stays, and pages", func(t *testing.T) {
+		play(t, s, func(w *world) {
+			w.do(func() { addPod(w) })
+			w.awaitPage(pagesWithin)
+			w.wantMention(w.outageOf("db-new"), "MountFails", "the array is busy", "kubectl cordon n4 && kubectl delete pod -n ns db-new")
+
+			w.run(15 * time.Minute)
+			w.wantOnlyEvictions(0)
+		})
+	})
+
+	t.Run("with a timeout it moves", func(t *testing.T) {
+		playWithMountTimeout(t, s, func(w *world) {
+			w.do(func() { addPod(w) })
+			w.run(time.Minute)
+			w.await("the pod runs elsewhere", 2*time.Minute, w.allRun)
+			w.run(2 * time.Minute)
+			w.wantOnlyEvictions(1)
+		})
+	})
+
+	t.Run("it tries one other node if no node can attach", func(t *testing.T) {
+		playWithMountTimeout(t, s, func(w *world) {
+			w.do(func() {
+				w.attacher.publishFails = true
+				addPod(w)
+			})
+			w.run(20 * time.Minute)
+			w.wantMention(w.outageOf("db-new"), "MountsNowhere", "the array is busy")
+			w.wantOnlyEvictions(1)
+		})
+	})
+}
+
 func TestAllPodsLeaveANodeThatMountsNothing(t *testing.T) {
 	playWithMountTimeout(t, setup{defaultLimit: true, fixedPlacement: true}, func(w *world) {
 		w.do(func() { w.failMountsOf(loginFails, "n4"); w.addShareUser("wiki-new", "n4", "share") })
