@@ -68,6 +68,8 @@ type bill struct {
 	// seemedToFail has the volumes that a machine had while it seemed to fail, and when the last fence for that can land.
 	// An entry ends once the volume works there after that time.
 	seemedToFail map[publication]time.Time
+	// restartedMembers counts the members of a quorum that a user had to start.
+	restartedMembers int
 	// These count the evictions of pods that cannot mount.
 	mountEvictions, refusalEvictions int
 	// excused has the excuse for each Job or ephemeral volume that ha-sidecar has cost.
@@ -229,6 +231,19 @@ func (d *day) restartCutOffPods() {
 	d.cutOff = nil
 }
 
+// restartEvictedMembers is a user who starts a member of a quorum that Kubernetes has evicted by its own timer, if its
+// lower ordinals wait for it. That StatefulSet would stay down with Kubernetes alone too.
+func (d *day) restartEvictedMembers() {
+	for _, name := range slices.Concat(d.peerSets...) {
+		isMissing := d.pods[name] == nil && slices.Contains(d.evictedByTimer, name)
+		if template := d.templateOf(name); isMissing && !d.predecessorsAreReady(template) {
+			d.logf("a user starts %s", name)
+			d.createSuccessor(template)
+			d.restartedMembers++
+		}
+	}
+}
+
 // isPastMountTimeout reports whether an intervention is the eviction for which the annotation asks.
 func (d *day) isPastMountTimeout(i intervention) bool {
 	mt := i.machine.mounts[i.workload]
@@ -364,6 +379,7 @@ func (d *day) addCostsTo(totals map[string]int) {
 	}
 
 	totals["ordinaryCostPaid/mountTimeout"] += d.mountEvictions
+	totals["ordinaryMembersStartedByTheUser"] += d.restartedMembers
 	totals["ordinaryCostPaid/fencedBefore"] += d.refusalEvictions
 
 	for _, e := range []exemption{offByTheHistory, offForANeighbour, cutOffWithANeighbour, scratchVolumeMoves} {

@@ -245,8 +245,10 @@ func (d *day) play(events []plannedEvent) {
 		d.do(d.hastenJobs)
 		d.await("all pods are Ready after "+event.name, podsReturnWithin, func() bool {
 			d.restartCutOffPods()
+			d.restartEvictedMembers()
 			return d.allAreReady()
 		})
+		d.do(func() { d.evictedByTimer = nil })
 		d.run(event.pause)
 	}
 

@@ -204,6 +204,8 @@ type world struct {
 	fragileWorkloads
 	// workloadNamespace gets the workloads that are added next. See inNamespace.
 	workloadNamespace string
+	// evictedByTimer names the pods that Kubernetes has evicted at the end of their toleration.
+	evictedByTimer []string
 	// unwanted is true for the workloads that a user has deleted or scaled to zero.
 	unwanted map[string]bool
 	// ownFaults has the workloads whose pods fail on any node.
