@@ -181,8 +181,9 @@ func (t *Tracker) withLateDetach(o *outage, e explanation) explanation {
 
 // attachmentInTheWay returns the VolumeAttachment that must go before a pod can have a volume, or nil.
 func (t *Tracker) attachmentInTheWay(o *outage, pv *v1.PersistentVolume) *storagev1.VolumeAttachment {
+	// After a second failure, the volume may still be on another node than that of the outage.
 	all := t.attachmentsOf(pv.Name)
-	if o.kind == status.Stuck && len(all) == 1 && t.reader.GivesToOneNode(pv) {
+	if len(all) == 1 && t.reader.GivesToOneNode(pv) {
 		return all[0]
 	}
 	return t.attachmentOf(pv.Name, o.node)
