@@ -140,7 +140,7 @@ func (r Reader) awaitProbes(set *appsv1.StatefulSet, pod *v1.Pod, failure Failur
 	working := r.countWorking(set, pod, failure)
 	until := failure.ConfirmedAt.Add(probesShowWithin)
 
-	f := Finding{Reason: NoSuccessor, Remedy: "with podManagementPolicy: Parallel, no pod waits for another"}
+	f := Finding{Reason: NoSuccessor, Remedy: "if node " + pod.Spec.NodeName + " has failed, repair the node; with podManagementPolicy: Parallel, no pod waits for another"}
 	risk := ". If that makes pod " + memberName(set, first).String() + " unready, the StatefulSet would create no successor"
 
 	switch {

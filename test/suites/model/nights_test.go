@@ -94,6 +94,10 @@ func TestAdviceHoldsWhereFaultsOverlap(t *testing.T) {
 	playNights(t, asDrawn, nightSeeds(44, 16, 747, 1083, 1226, 970003, 970024, 970053, 970243))
 }
 
+func TestAdviceEndsTheWaitForAMajorityThatStillRuns(t *testing.T) {
+	playNights(t, asDrawn, nightSeeds(1200914))
+}
+
 // In these, a successor lands on a second failed node while its volume is still attached to the first.
 func TestLateDetachPagesAfterTheSuccessorHasFailedToo(t *testing.T) {
 	playNights(t, asDrawn, nightSeeds(1200150, 1200255, 1200619))
