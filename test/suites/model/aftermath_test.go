@@ -318,7 +318,11 @@ func (f twoFailures) compare(t *testing.T, totals map[string]int) {
 
 		allowed := untouched + renewInterval
 		w.do(func() {
-			if w.hasGatheredHalfOfASet(secondToFail) {
+			switch share := w.gatheredShareOfASet(secondToFail); {
+			case share > 0.5 && f.second == "loses its kubelet":
+				totals["secondFailuresOfAMajorityThatRuns"]++
+				allowed = monitorGrace + defaultToleration + 2*renewInterval
+			case share >= 0.5:
 				totals["secondFailuresOfHalfASet"]++
 				allowed += probesSpeakWithin
 			}
@@ -334,8 +338,8 @@ func (f twoFailures) compare(t *testing.T, totals map[string]int) {
 	})
 }
 
-// hasGatheredHalfOfASet reports whether moves have brought at least half of a StatefulSet to a node, without its first pod.
-func (w *world) hasGatheredHalfOfASet(node string) bool {
+// gatheredShareOfASet returns the largest share of a StatefulSet that moves have brought to a node, without its first pod.
+func (w *world) gatheredShareOfASet(node string) (share float64) {
 	bySet := map[types.UID][]*v1.Pod{}
 	for _, template := range w.workloads {
 		if owner := template.OwnerReferences[0]; owner.Kind == "StatefulSet" {
@@ -350,11 +354,11 @@ func (w *world) hasGatheredHalfOfASet(node string) bool {
 	for _, members := range bySet {
 		here := slices.DeleteFunc(slices.Clone(members), func(template *v1.Pod) bool { return !isOnNode(template) })
 		hasMoved := slices.ContainsFunc(here, func(template *v1.Pod) bool { return template.Spec.NodeName != node })
-		if hasMoved && !isOnNode(members[0]) && 2*len(here) >= len(members) {
-			return true
+		if hasMoved && !isOnNode(members[0]) {
+			share = max(share, float64(len(here))/float64(len(members)))
 		}
 	}
-	return false
+	return share
 }
 
 func TestSecondFailures(t *testing.T) {
