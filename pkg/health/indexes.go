@@ -1,10 +1,12 @@
 package health
 
 import (
+	"errors"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/client-go/informers"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 
@@ -24,6 +26,27 @@ type listers struct {
 	podsByClaim kube.Index[v1.Pod]
 	podsByNode  kube.Index[v1.Pod]
 	vasByVolume kube.Index[storagev1.VolumeAttachment]
+}
+
+func newListers(caches informers.SharedInformerFactory) (listers, error) {
+	core := caches.Core().V1()
+	storage := caches.Storage().V1()
+	podsByClaim, errClaims := kube.PodsByClaim(core.Pods().Informer())
+	podsByNode, errNodes := kube.PodsByNode(core.Pods().Informer())
+	vasByVolume, errVolumes := kube.AttachmentsBySource(storage.VolumeAttachments().Informer())
+
+	return listers{
+		pvs:      core.PersistentVolumes().Lister(),
+		claims:   core.PersistentVolumeClaims().Lister(),
+		pods:     core.Pods().Lister(),
+		nodes:    core.Nodes().Lister(),
+		vas:      storage.VolumeAttachments().Lister(),
+		csiNodes: storage.CSINodes().Lister(),
+
+		podsByClaim: podsByClaim,
+		podsByNode:  podsByNode,
+		vasByVolume: vasByVolume,
+	}, errors.Join(errClaims, errNodes, errVolumes)
 }
 
 func (l *listers) claim(namespace, name string) *v1.PersistentVolumeClaim {

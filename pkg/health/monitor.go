@@ -99,15 +99,7 @@ func New(cfg Config) (*Monitor, error) {
 		return nil, err
 	}
 
-	podsByClaim, err := kube.PodsByClaim(cfg.Informers.Core().V1().Pods().Informer())
-	if err != nil {
-		return nil, fmt.Errorf("health: %w", err)
-	}
-	podsByNode, err := kube.PodsByNode(cfg.Informers.Core().V1().Pods().Informer())
-	if err != nil {
-		return nil, fmt.Errorf("health: %w", err)
-	}
-	vasByVolume, err := kube.AttachmentsBySource(cfg.Informers.Storage().V1().VolumeAttachments().Informer())
+	caches, err := newListers(cfg.Informers)
 	if err != nil {
 		return nil, fmt.Errorf("health: %w", err)
 	}
@@ -120,18 +112,7 @@ func New(cfg Config) (*Monitor, error) {
 	m := &Monitor{
 		cfg:     cfg,
 		metrics: metrics,
-		listers: listers{
-			pvs:      cfg.Informers.Core().V1().PersistentVolumes().Lister(),
-			claims:   cfg.Informers.Core().V1().PersistentVolumeClaims().Lister(),
-			pods:     cfg.Informers.Core().V1().Pods().Lister(),
-			nodes:    cfg.Informers.Core().V1().Nodes().Lister(),
-			vas:      cfg.Informers.Storage().V1().VolumeAttachments().Lister(),
-			csiNodes: cfg.Informers.Storage().V1().CSINodes().Lister(),
-
-			podsByClaim: podsByClaim,
-			podsByNode:  podsByNode,
-			vasByVolume: vasByVolume,
-		},
+		listers: caches,
 		tracker: newTracker(rules{
 			confirmations: cfg.Confirmations,
 			confirmAfter:  cfg.ConfirmAfter,
