@@ -120,8 +120,11 @@ func (w *world) isFailing(m *machine) bool {
 	return !nodestate.Reported(node).Ready() && time.Since(node.Status.Conditions[0].LastTransitionTime.Time) > w.lag["nodes"]
 }
 
-// failuresCountTogetherFor is how far apart two failures may be to count against one limit.
-const failuresCountTogetherFor = 2 * time.Minute
+// These are how far apart two failures may be to count against one limit, by docs/reference/timers.md.
+const (
+	failuresCountTogetherFor = 2 * time.Minute
+	deathsCountTogetherFor   = 35 * time.Second
+)
 
 // failedApartFrom reports whether a machine has failed well before or after another node, and was within the limit then.
 func (w *world) failedApartFrom(m *machine, node string) bool {
@@ -140,7 +143,7 @@ func (w *world) failedApartFrom(m *machine, node string) bool {
 
 	// The pods of a dead machine leave once Kubernetes has noticed it, and it then counts against no later failure.
 	if !first.responds() && (first.isSilent() || first.filtered || first.portWhileCut == portHangs) {
-		apart = monitorGrace
+		apart = deathsCountTogetherFor
 	}
 	if w.failedAt(target).Sub(w.failedAt(m)).Abs() < apart {
 		return false
