@@ -244,13 +244,20 @@ func (d *day) restartEvictedMembers() {
 	}
 }
 
+// mountHasFailedFor returns for how long a volume has failed to attach or to mount. It is zero while the volume is written.
+func (d *day) mountHasFailedFor(m *machine, workload string) time.Duration {
+	if va := d.attachments[workload]; va != nil && va.Spec.NodeName == m.name && va.Status.AttachError != nil {
+		return time.Since(va.Status.AttachError.Time.Time)
+	}
+	if mt := m.mounts[workload]; mt != nil && !mt.staging && !mt.changesOwnership() {
+		return mountRetryAfter(mt.failures - 1)
+	}
+	return 0
+}
+
 // isPastMountTimeout reports whether an intervention is the eviction for which the annotation asks.
 func (d *day) isPastMountTimeout(i intervention) bool {
-	mt := i.machine.mounts[i.workload]
-	if d.mountTimeout == 0 || i.kind != evicts || mt == nil {
-		return false
-	}
-	if mt.staging || mt.changesOwnership() || mountRetryAfter(mt.failures-1) < d.mountTimeout {
+	if d.mountTimeout == 0 || i.kind != evicts || d.mountHasFailedFor(i.machine, i.workload) < d.mountTimeout {
 		return false
 	}
 
