@@ -144,9 +144,9 @@ func (r Reader) awaitProbes(set *appsv1.StatefulSet, pod *v1.Pod, failure Failur
 	risk := ". If that makes pod " + memberName(set, first).String() + " unready, the StatefulSet would create no successor"
 
 	switch {
-	case 2*working < end-first && failure.MayStillRun:
+	case 2*working <= end-first && failure.MayStillRun:
 		// Pods that still run keep the quorum, so no probe can show that the fence would end it.
-		f.Detail = "pod " + PodName(pod) + " stays until Kubernetes evicts it, because it may still run, and a fence would leave most of its StatefulSet down" + risk
+		f.Detail = "pod " + PodName(pod) + " stays until Kubernetes evicts it, because it may still run, and a fence would leave at least half of its StatefulSet down" + risk
 	case 2*working <= end-first && failure.Now.Before(until):
 		f.Until = until
 		f.Detail = "pod " + PodName(pod) + " stays until " + text.Time(until) + ", because at least half of its StatefulSet is down" + risk

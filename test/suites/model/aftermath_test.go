@@ -319,8 +319,8 @@ func (f twoFailures) compare(t *testing.T, totals map[string]int) {
 		allowed := untouched + renewInterval
 		w.do(func() {
 			switch share := w.gatheredShareOfASet(secondToFail); {
-			case share > 0.5 && f.second == "loses its kubelet":
-				totals["secondFailuresOfAMajorityThatRuns"]++
+			case share >= 0.5 && f.second == "loses its kubelet":
+				totals["secondFailuresOfHalfASetThatRuns"]++
 				allowed = monitorGrace + defaultToleration + 2*renewInterval
 			case share >= 0.5:
 				totals["secondFailuresOfHalfASet"]++

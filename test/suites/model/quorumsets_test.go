@@ -191,6 +191,7 @@ func TestMajorityOfASetThatStillRunsOutlastsThreeMinutesWithoutItsKubelet(t *tes
 		probeFailsAfter time.Duration
 	}{
 		"two of three, and a quick probe": {[]string{"n0", "n1", "n1"}, 3 * time.Second},
+		"one of two, and a quick probe":   {[]string{"n0", "n1"}, 3 * time.Second},
 		"three of four":                   {[]string{"n0", "n1", "n1", "n1"}, defaultProbeFailsAfter},
 		"three of five":                   {[]string{"n0", "n1", "n1", "n1", "n2"}, defaultProbeFailsAfter},
 	} {
