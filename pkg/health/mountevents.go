@@ -47,7 +47,8 @@ func lastingMountError(events []v1.Event, w mountWait, attachFails bool, confirm
 
 	for i := range events {
 		e := &events[i]
-		isError := isMountError(e) || attachFails && isAttachError(e)
+		isRefusal := attachFails && isAttachError(e)
+		isError := isMountError(e) || isRefusal
 		if !isError || !e.LastTimestamp.After(mountedAt) {
 			continue
 		}

@@ -190,7 +190,8 @@ func (r risk) arisesIn(node string, scenario move.Scenario) bool {
 
 func (r risk) resultFor(way status.Way) status.Result {
 	isOff := way == status.PowerFence || way == status.MachineOff
-	if r.blocks || r.needsMachineOff && !isOff {
+	staysDown := r.needsMachineOff && !isOff
+	if r.blocks || staysDown {
 		return status.Blocked
 	}
 	return status.Delayed

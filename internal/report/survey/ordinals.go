@@ -31,7 +31,9 @@ func (s *Surveyor) checkOrdinals(pods []status.Pod) {
 	})
 
 	for i := 1; i < len(members); i++ {
-		if lower, own := members[i-1], members[i]; lower.Set == own.Set && lower.forecast.Node == own.forecast.Node {
+		lower := members[i-1]
+		own := members[i]
+		if lower.Set == own.Set && lower.forecast.Node == own.forecast.Node {
 			awaitLower(own.forecast, lower.forecast)
 		}
 	}
