@@ -139,6 +139,13 @@ func (m *Monitor) checkReports(now time.Time) {
 	}
 }
 
+// outdateReport stops relying on a node monitor's report until it is renewed. It is about the mounts of an earlier
+// boot, and would get a pod evicted as soon as its new mount works.
+func (m *Monitor) outdateReport(node string) {
+	m.reports.outdate(node)
+	m.tracker.unconfirm(monitorOrigin(node), false)
+}
+
 // stallOutdated reports whether a check would confirm a stall from a report that is too old for that.
 // Each renewal of the node's Lease starts such a check.
 func (m *Monitor) stallOutdated(c check, now time.Time) bool {

@@ -17,7 +17,12 @@ import (
 
 // syncQueued syncs all queued objects. One that panics is retried within monitorCheckInterval.
 func (m *Monitor) syncQueued(ctx context.Context, now time.Time) {
-	for _, i := range m.queue.popAll() {
+	// A node's report is ignored for a volume that is not known yet, until the report is renewed a minute later.
+	items := m.queue.popAll()
+	volumes := slices.DeleteFunc(slices.Clone(items), func(i item) bool { return i.kind != kindPV })
+	others := slices.DeleteFunc(items, func(i item) bool { return i.kind == kindPV })
+
+	for _, i := range slices.Concat(volumes, others) {
 		logger := klog.FromContext(ctx).WithValues("kind", i.kind, "object", klog.KRef(i.namespace, i.name))
 		err := runner.Recover(logger, m.metrics.panics, func() error {
 			m.syncObject(ctx, i, now)
@@ -51,6 +56,7 @@ func (m *Monitor) syncObject(ctx context.Context, i item, now time.Time) {
 		m.syncLostNode(i.name, now)
 	case kindBoot:
 		m.tracker.rebooted(i.name, now)
+		m.outdateReport(i.name)
 	}
 }
 

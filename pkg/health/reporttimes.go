@@ -38,4 +38,12 @@ func (r reportTimes) expired(node string, now time.Time) bool {
 	return known && now.Sub(seen.at) >= reportGrace
 }
 
+// outdate makes a node's report count like the first one observed.
+func (r reportTimes) outdate(node string) {
+	if seen, known := r.nodes[node]; known {
+		seen.renewed = false
+		r.nodes[node] = seen
+	}
+}
+
 func (r reportTimes) forget(node string) { delete(r.nodes, node) }

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // In a small cluster, few pods show whether the storage works, or whether a mount has ended.
@@ -94,6 +96,25 @@ func TestFailureFromBeforeARebootInterruptsNoFsck(t *testing.T) {
 				w.each(w.reboot, "n1")
 				w.await("the pod runs", 8*time.Minute, w.allRun)
 				w.wantNoStorageFence()
+			})
+		})
+	}
+}
+
+func TestFailureFromBeforeARebootEvictsNoPodFromItsNewMount(t *testing.T) {
+	for _, mountTakes := range []time.Duration{33 * time.Second, 57 * time.Second, 104 * time.Second} {
+		t.Run(mountTakes.String(), func(t *testing.T) {
+			play(t, setup{detachFence: true, noPower: true, nodeMonitor: true}, func(w *world) {
+				w.each(func(m *machine) { w.annotate(m.name, volume.AnnotationPaused, "true"); breakMount(m) }, "n1")
+				w.run(2 * time.Minute)
+
+				w.do(func() { w.slowMounts["db-1"] = slowMount{stage: mountTakes} })
+				w.each(w.reboot, "n1")
+				w.run(30 * time.Second)
+				w.do(func() { w.annotate("n1", volume.AnnotationPaused, "") })
+
+				w.run(3 * time.Minute)
+				w.wantNothingStopped()
 			})
 		})
 	}
