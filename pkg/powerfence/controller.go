@@ -254,7 +254,8 @@ func (c *Controller) processNode(ctx context.Context, name string, p *progress) 
 		// No step has failed, so the backoff stays as it is.
 	default:
 		p.failures++
-		c.waits.setError(name, err.Error())
+		p.lastError = err.Error()
+		c.waits.setError(name, p.lastError)
 		p.retryAt = c.cfg.Clock.Now().Add(backoff.Exponential(retryMin, retryMax, p.failures))
 		logger.Error(err, "A step of the power fence failed, retrying", "attempt", p.failures)
 		c.reportFailure(name, p.failures, err)

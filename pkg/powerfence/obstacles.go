@@ -34,6 +34,7 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 
 	obstacles := map[string]string{}
 	findHarm := c.harmFinder(t.file, nodes)
+	offsAhead := c.countOffsAhead(nodes)
 	for _, name := range names {
 		node, err := c.nodes.Get(name)
 		if err != nil {
@@ -45,7 +46,7 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 
 		// These concern switching a machine off. The power of a node in maintenance is only read.
 		if !c.isInMaintenance(node) {
-			why = cmp.Or(why, findHarm(node), c.findRateObstacle(node, len(nodes)))
+			why = cmp.Or(why, findHarm(node), c.findRateObstacle(node, len(nodes), offsAhead))
 		}
 		why = cmp.Or(why, t.findObstacle(node), c.findSuspectDevice(node, t.file))
 

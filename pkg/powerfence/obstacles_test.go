@@ -33,11 +33,15 @@ func writeTemp(t *testing.T, content string) string {
 }
 
 // newConfig is for a controller whose caches the test fills.
+type idlePlanner struct{ Planner }
+
+func (idlePlanner) HasPodsToMove(string) bool { return false }
+
 func newConfig(t *testing.T, overdue ...string) Config {
 	t.Helper()
 	api := fakeapi.New()
 	return Config{
-		File: writeTemp(t, oneDevice), Namespace: namespace, Planner: struct{ Planner }{}, Heartbeats: overdueNodes{names: overdue}, IsLeader: func() bool { return true },
+		File: writeTemp(t, oneDevice), Namespace: namespace, Planner: idlePlanner{}, Heartbeats: overdueNodes{names: overdue}, IsLeader: func() bool { return true },
 		Client: api, Informers: kube.NewInformers(api), LeaseInformer: must(kube.NewLeaseInformer(api)), Recorder: &record.FakeRecorder{}, Subject: &v1.ObjectReference{},
 	}
 }

@@ -9,6 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 // OffsConfigMap has the power-offs of the last hour, in format version 1: a key for each boot of a node, with the
@@ -50,9 +51,26 @@ func (c *Controller) maxOffsPerHour(nodes int) int {
 
 // findRateObstacle returns an obstacle once maxOffsPerHour is reached. That ends a series of power-offs whose cause moves
 // with the pods, such as a pod that hangs each node it runs on.
-func (c *Controller) findRateObstacle(node *v1.Node, nodes int) string {
-	if limit := c.maxOffsPerHour(nodes); !c.offs.Allows(offKey(node), limit, c.cfg.Clock.Now()) {
+func (c *Controller) findRateObstacle(node *v1.Node, nodes, offsAhead int) string {
+	limit := c.maxOffsPerHour(nodes)
+	left := limit
+	if c.isUp(node) { // This is a forecast, and the nodes that have failed already come first.
+		left -= offsAhead
+	}
+
+	if !c.offs.Allows(offKey(node), left, c.cfg.Clock.Now()) {
 		return fmt.Sprintf("the limit of power-offs in an hour is reached (maxOffsPerHour: %d); find what hangs the nodes, and then wait, or delete %s", limit, c.offsStore())
 	}
 	return ""
+}
+
+// countOffsAhead counts the failed nodes whose power-off may be about to begin.
+func (c *Controller) countOffsAhead(nodes []*v1.Node) (n int) {
+	for _, node := range nodes {
+		mayRun := nodestate.Reported(node).Unknown() && !nodestate.DeclaresOff(node)
+		if mayRun && !c.isInMaintenance(node) && !c.offs.Has(offKey(node), c.cfg.Clock.Now()) && c.cfg.Planner.HasPodsToMove(node.Name) {
+			n++
+		}
+	}
+	return n
 }

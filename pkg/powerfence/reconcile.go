@@ -66,6 +66,8 @@ type progress struct {
 	// described is true once this leader has reported what the node waits for. Only the first report takes its start time
 	// from the record.
 	described bool
+	// lastError is why the last step has failed. It is repeated at retryAt.
+	lastError string
 	// loggedWait is the wait that was last logged, so that each is logged once.
 	loggedWait string
 }
@@ -80,6 +82,9 @@ func (c *Controller) reconcile(ctx context.Context, name string, p *progress) er
 
 	v := c.observe(nodeWithLease{cached, c.leases.RenewTime(name)}, p)
 	c.waits.set(c.describeWait(cached, v, p))
+	if c.cfg.Clock.Now().Before(p.retryAt) && c.waits.get(name).LastError == "" {
+		c.waits.setError(name, p.lastError) // Another wait may have come in between.
+	}
 	p.logWait(ctx, c.waits.get(name))
 	c.reportOverdue(ctx, c.waits.get(name))
 

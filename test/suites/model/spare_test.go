@@ -117,6 +117,21 @@ func TestPowerOffsInAnHourAreLimitedAcrossLeaders(t *testing.T) {
 	})
 }
 
+func TestForecastCountsThePowerOffsThatAreAboutToBegin(t *testing.T) {
+	play(t, setup{file: oneDevice + "maxOffsPerHour: 1\ndelay: 3m"}, func(w *world) {
+		w.cut("n1")
+		w.run(90 * time.Second)
+		w.wantSwitched()
+		w.wantMention(w.forecast("db-2").DeadNode, "maxOffsPerHour: 1")
+
+		w.each(w.reconnect, "n1")
+		w.run(time.Minute)
+		if got := w.forecast("db-2").DeadNode; got.Result == status.Blocked {
+			t.Errorf("once the node is back, the forecast is %+v", got)
+		}
+	})
+}
+
 func TestDeletingTheCountAllowsTheNextPowerOff(t *testing.T) {
 	play(t, setup{file: rightEntries + "maxOffsPerHour: 1"}, func(w *world) {
 		w.do(func() { w.devices["n1"] = failsOnce(actionOff, w.wiredTo("n1")) }) // a retry does not count
