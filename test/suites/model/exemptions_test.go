@@ -66,6 +66,8 @@ type causes struct {
 	// for the other deleted ones. cutOff has the boots that have lost a volume in that way.
 	detaches map[types.UID]bool
 	cutOff   sets.Set[boot]
+	// leftByTheirPods has the attachments whose pod had stopped before they were deleted.
+	leftByTheirPods sets.Set[types.UID]
 	// awaitsUserSince has when each node began to need a user, and rebootedByUser the boots that the user began.
 	awaitsUserSince map[string]time.Time
 	rebootedByUser  sets.Set[boot]
@@ -76,7 +78,7 @@ func newCauses(w *world) *causes {
 	return &causes{
 		world: w, faulty: sets.New[string](), deleted: sets.New[string](),
 		struckAt: map[string]time.Time{}, firstStruckOn: map[string]string{},
-		detaches: map[types.UID]bool{}, cutOff: sets.New[boot](),
+		detaches: map[types.UID]bool{}, cutOff: sets.New[boot](), leftByTheirPods: sets.New[types.UID](),
 		awaitsUserSince: map[string]time.Time{}, rebootedByUser: sets.New[boot](), forfeits: newForfeits(w),
 	}
 }
@@ -133,6 +135,9 @@ func (c *causes) noteDetaches() {
 		c.detaches[attachment.UID] = !m.responds() || m.shutdown != nil || m.isStaged(name)
 		if c.detaches[attachment.UID] {
 			c.cutOff.Insert(boot{m, m.boots})
+		}
+		if !c.hasPodOn(m.name, name) {
+			c.leftByTheirPods.Insert(attachment.UID)
 		}
 	}
 }
@@ -241,7 +246,7 @@ func (c *causes) directExemptionOf(workload string) exemption {
 // An earlier pod that only waits for its deleted peers does not count.
 func (c *causes) awaitsLowerOrdinal(workload string) bool {
 	template := c.templateOf(workload)
-	if c.podOf(workload) != nil || c.predecessorsAreReady(template) {
+	if pod := c.podOf(workload); pod != nil && !wasShutDown(pod) || c.predecessorsAreReady(template) {
 		return false
 	}
 
@@ -299,7 +304,7 @@ func (c *causes) awaitsStorageAPI(workload string) bool {
 	// While a fence fails, its pod must go on running, unless its machine has stopped.
 	m := c.machine(attachment.Spec.NodeName)
 	evicted := attachment.DeletionTimestamp != nil && !c.detaches[attachment.UID]
-	return evicted || !m.on || m.boots > 0
+	return evicted || c.leftByTheirPods.Has(attachment.UID) || !m.on || m.boots > 0
 }
 
 func (c *causes) attacherFailsFor(attachment *storagev1.VolumeAttachment) bool {

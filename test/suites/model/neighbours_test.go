@@ -65,6 +65,16 @@ func cannotRestart(placement, lostNodes []string) bool {
 	return slices.Contains(lostNodes, placement[0]) && 2*running <= len(placement)
 }
 
+// successorExistsWithin is the time from a fence until a StatefulSet has created the successor. If the fence ends a
+// quorum and the probes fail sooner, that never happens. The manual names this as a limit.
+const successorExistsWithin = 6 * time.Second
+
+// losesQuorum reports whether at least half of a set is on the lost nodes.
+func losesQuorum(placement, lostNodes []string) bool {
+	lost := slices.DeleteFunc(slices.Clone(placement), func(node string) bool { return !slices.Contains(lostNodes, node) })
+	return len(lost) > 0 && 2*len(lost) >= len(placement)
+}
+
 // addTo adds all but the Jobs, each kind in a namespace of its own.
 func (n neighbours) addTo(w *world) {
 	for _, node := range n.ephemeralOn {
@@ -124,6 +134,9 @@ func (p pairedHistory) withNeighbours(h *history) pairedHistory {
 	if members := h.about("members"); !members.oneIn(3) {
 		nodes := slices.Concat(failing, failing, firstNodes(min(5, p.cluster.nodes)))
 		p.neighbours.membersOn = members.drawMembers(oneOf(members, 2, 3, 3, 5), nodes, p.failingNodes())
+	}
+	if losesQuorum(p.neighbours.membersOn, p.failingNodes()) {
+		p.probeFailsAfter = max(p.probeFailsAfter, successorExistsWithin)
 	}
 
 	for _, node := range failing {
