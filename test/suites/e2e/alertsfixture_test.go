@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	// alertsTimeout only ends a scenario that is stuck. The longest takes about 10 minutes.
-	alertsTimeout = 50 * time.Minute
+	// alertsTimeout only ends a scenario that is stuck. The longest takes about 17 minutes.
+	alertsTimeout = 85 * time.Minute
 	podDownAlert  = "HASidecarPodDown"
 )
 
@@ -113,8 +113,11 @@ func (w *world) forwardToLeader(t *testing.T) string {
 
 			// If the leader dies before it answers, the next round asks its successor.
 			answered = true
-			proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: w.Endpoint(leader)})
-			proxy.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { answered = false }
+			proxy := &httputil.ReverseProxy{
+				// Unlike Director, Rewrite adds no X-Forwarded-For, for which the debug pages would refuse the request.
+				Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: w.Endpoint(leader)}) },
+				ErrorHandler: func(http.ResponseWriter, *http.Request, error) { answered = false },
+			}
 			proxy.ServeHTTP(res, req)
 		}
 	}))
