@@ -286,7 +286,7 @@ faults: $(RIG) $(ADDONS) $(BIN)/csi-attacher $(BIN)/snapshot-controller ## Kill 
 
 FIRST ?= 1
 HISTORIES ?= 1000
-PROPERTIES ?= TestRandomFaults TestMoreProtectionLosesNoRescue TestUntidyHistories TestNeverWorseThanKubernetesAlone TestOrdinaryDaysCostNothing TestSecondFailures TestOnCall TestRandomPlacements TestCarelessUsers
+PROPERTIES ?= TestRandomFaults TestMoreProtectionLosesNoRescue TestUntidyHistories TestNeverWorseThanKubernetesAlone TestOrdinaryDaysCostNothing TestSecondFailures TestOnCall TestPagerOutlastsItsLeaders TestRandomPlacements TestCarelessUsers
 
 .PHONY: $(BIN)/model.test
 $(BIN)/model.test:
@@ -308,7 +308,7 @@ outage: $(RIG) $(BIN)/csi-attacher fence-agents ## Check that all pods recover f
 	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 40m -run 'TestPodsLeaveDeadMountsAfterAnOutage|TestMassFailuresSwitchNothingOff' ./test/suites/e2e -defaults
 
 .PHONY: alerts
-alerts: kubernetes $(RIG_PROGRAMS) $(UPSTREAM) $(BIN)/prometheus ## Print and check the alerts of a real Prometheus and the screens of status in four failures, with default settings, 15 min (root, /dev/fuse)
+alerts: kubernetes $(RIG_PROGRAMS) $(UPSTREAM) $(BIN)/prometheus ## Print and check the alerts of a real Prometheus and the screens of status in eight scenarios, with default settings, 40 min (root, /dev/fuse)
 	CGO_ENABLED=0 $(GO) test $(TAG) -v -vet=off -count=1 $(ONE_PER_CORE) -timeout 2h -run TestAlertsOfARealPrometheus $(TESTFLAGS) ./test/suites/e2e
 
 .PHONY: failures

@@ -73,7 +73,7 @@ type PastMove struct {
 	From    string    `json:"from"`
 	// OwnerKind is the kind of the pods' controller. It is set if a successor was still missing after the move.
 	OwnerKind string `json:"ownerKind,omitempty"`
-	// Before is how well the pods were before the failure. It may be unknown.
+	// Before is how well the pods were before the failure. If it is unknown, they count as Ready.
 	Before PodState `json:"before,omitempty"`
 	// Failed is when the failure began, and Recovered when the successor was as well as that. Either may be unknown.
 	Failed    time.Time `json:"failed,omitzero"`

@@ -33,7 +33,7 @@ import (
 func buildSurvey(d deps, c *controllers, statefulSets cache.SharedIndexInformer) ([]task, error) {
 	outages, err := outage.New(outage.Config{
 		Drivers: d.drivers, Health: c.monitor, Failover: c.decider, Operations: c.operations, FenceWaits: c.fenceWaits, StopErasesDisks: c.stopErasesDisks,
-		OptIn:    d.opts.Failover.Policy.Scope == failover.ScopeOptIn,
+		OptIn: d.opts.Failover.Policy.Scope == failover.ScopeOptIn, OverridesBudgets: d.opts.Failover.OverridePDB,
 		MayWrite: func() bool { return c.mover != nil && d.opts.enforces() && d.leader.IsLeader() },
 		Client:   d.clients.Work, Informers: d.shared, StatefulSets: statefulSets, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	})

@@ -89,9 +89,45 @@ func Trim(obj any) (any, error) {
 	case *v1.Node:
 		o.Status.Images = nil
 	case *appsv1.StatefulSet:
-		o.Spec, o.Status = appsv1.StatefulSetSpec{Replicas: o.Spec.Replicas, Ordinals: o.Spec.Ordinals, PodManagementPolicy: o.Spec.PodManagementPolicy}, appsv1.StatefulSetStatus{}
+		trimStatefulSet(o)
+	case *appsv1.ReplicaSet:
+		return trimReplicaSet(o), nil
 	}
 	return obj, nil
+}
+
+// trimStatefulSet keeps what shows which pods are wanted, and their labels and claims.
+func trimStatefulSet(set *appsv1.StatefulSet) {
+	for i, claim := range set.Spec.VolumeClaimTemplates {
+		set.Spec.VolumeClaimTemplates[i] = v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: claim.Name}}
+	}
+
+	set.Spec = appsv1.StatefulSetSpec{
+		Replicas: set.Spec.Replicas, Ordinals: set.Spec.Ordinals, PodManagementPolicy: set.Spec.PodManagementPolicy,
+		Template: trimTemplate(set.Spec.Template), VolumeClaimTemplates: set.Spec.VolumeClaimTemplates,
+	}
+	set.Status = appsv1.StatefulSetStatus{Replicas: set.Status.Replicas, ReadyReplicas: set.Status.ReadyReplicas}
+}
+
+// trimReplicaSet keeps the size, and the template only if it has claims, since each Deployment has many ReplicaSets.
+func trimReplicaSet(set *appsv1.ReplicaSet) *appsv1.ReplicaSet {
+	kept := &appsv1.ReplicaSet{
+		ObjectMeta: metav1.ObjectMeta{Namespace: set.Namespace, Name: set.Name, ResourceVersion: set.ResourceVersion, DeletionTimestamp: set.DeletionTimestamp},
+		Spec:       appsv1.ReplicaSetSpec{Replicas: set.Spec.Replicas},
+		Status:     appsv1.ReplicaSetStatus{Replicas: set.Status.Replicas},
+	}
+
+	if template := trimTemplate(set.Spec.Template); len(template.Spec.Volumes) > 0 {
+		kept.Spec.Template = template
+	}
+	return kept
+}
+
+func trimTemplate(template v1.PodTemplateSpec) v1.PodTemplateSpec {
+	return v1.PodTemplateSpec{
+		ObjectMeta: metav1.ObjectMeta{Labels: template.Labels, Annotations: template.Annotations},
+		Spec:       v1.PodSpec{Volumes: without(template.Spec.Volumes, func(vol v1.Volume) bool { return vol.PersistentVolumeClaim == nil })},
+	}
 }
 
 // without returns the other elements in a slice of their own size.
@@ -130,13 +166,16 @@ func trimPod(pod *v1.Pod) {
 	resized := slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
 		return c.Type == v1.PodResizePending || c.Type == v1.PodResizeInProgress
 	})
-	pod.Status.Conditions = without(pod.Status.Conditions, func(c v1.PodCondition) bool { return isUnread(c, pod) })
 	// The containers of a stateful pod that is not Ready show whether its node or its program is at fault.
 	isDown := len(ClaimNames(pod)) > 0 && ConditionOf(pod, v1.PodReady).Status == v1.ConditionFalse
+	pod.Status.Conditions = without(pod.Status.Conditions, func(c v1.PodCondition) bool { return isUnread(c, pod, isDown) })
 	if !resized && !isDown {
 		pod.Status.InitContainerStatuses = nil
 	}
-	pod.Status.EphemeralContainerStatuses, pod.Status.StartTime = nil, nil
+	if !isDown {
+		pod.Status.StartTime = nil
+	}
+	pod.Status.EphemeralContainerStatuses = nil
 	for _, list := range [][]v1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
 		for i := range list {
 			s := &list[i]
@@ -156,7 +195,7 @@ func trimPod(pod *v1.Pod) {
 }
 
 // isUnread reports whether no controller reads a condition of this pod.
-func isUnread(c v1.PodCondition, pod *v1.Pod) bool {
+func isUnread(c v1.PodCondition, pod *v1.Pod, isDown bool) bool {
 	switch c.Type {
 	case v1.PodReady:
 		return ControlPlaneComponent(pod) == "" && len(ClaimNames(pod)) == 0
@@ -164,7 +203,9 @@ func isUnread(c v1.PodCondition, pod *v1.Pod) bool {
 		return c.Status != v1.ConditionFalse && pod.Status.Phase == v1.PodRunning && len(pod.Status.VolumeHealth) == 0
 	case v1.PodScheduled:
 		return pod.Spec.NodeName != "" && pod.Status.Phase != v1.PodPending
+	case v1.ContainersReady:
+		return !isDown
 	default:
-		return c.Type == v1.PodInitialized || c.Type == v1.ContainersReady
+		return c.Type == v1.PodInitialized
 	}
 }

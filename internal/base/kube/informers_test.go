@@ -95,10 +95,22 @@ func TestTrimmedPodIsStillUnschedulable(t *testing.T) {
 	}
 }
 
-func TestTrimKeepsOnlyTheMetadataOfAStatefulSet(t *testing.T) {
-	want := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: "db", Annotations: map[string]string{"ha-sidecar.io/failover": "disabled"}}}
+func TestTrimKeepsOfAStatefulSetOnlyWhatShowsAMissingPod(t *testing.T) {
+	claim := v1.Volume{Name: "config", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "config"}}}
+	want := &appsv1.StatefulSet{
+		ObjectMeta: metav1.ObjectMeta{Name: "db", Annotations: map[string]string{"ha-sidecar.io/failover": "disabled"}},
+		Spec: appsv1.StatefulSetSpec{
+			Template:             v1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "db"}}, Spec: v1.PodSpec{Volumes: []v1.Volume{claim}}},
+			VolumeClaimTemplates: []v1.PersistentVolumeClaim{{ObjectMeta: metav1.ObjectMeta{Name: "data"}}},
+		},
+		Status: appsv1.StatefulSetStatus{Replicas: 3, ReadyReplicas: 2},
+	}
+
 	set := want.DeepCopy()
-	set.Spec.Template.Spec, set.Status.Replicas = needed().Spec, 3
+	set.Spec.Template.Spec.Containers = needed().Spec.Containers
+	set.Spec.Template.Spec.Volumes = append(set.Spec.Template.Spec.Volumes, v1.Volume{Name: "tmp"})
+	set.Spec.VolumeClaimTemplates[0].Spec.StorageClassName = new("fast")
+	set.Status.CurrentRevision = "db-1"
 	if diff := cmp.Diff(want, trimmed(t, set)); diff != "" {
 		t.Errorf("Trim() of a StatefulSet (-want +got):\n%s", diff)
 	}

@@ -1,6 +1,7 @@
 package move
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -54,6 +55,57 @@ func ordinalsOf(set *appsv1.StatefulSet) (first, end int) {
 
 func memberName(set *appsv1.StatefulSet, ordinal int) types.NamespacedName {
 	return types.NamespacedName{Namespace: set.Namespace, Name: set.Name + "-" + strconv.Itoa(ordinal)}
+}
+
+// WantsMember reports whether a StatefulSet should have a pod with the ordinal of this one.
+func WantsMember(set *appsv1.StatefulSet, pod *v1.Pod) bool {
+	first, end := ordinalsOf(set)
+	ordinal := ReplicaOf(pod).Ordinal
+	return set.DeletionTimestamp == nil && first <= ordinal && ordinal < end
+}
+
+// MissingMembers returns a placeholder for each pod that a StatefulSet wants and lacks, as far as it has had them.
+func (r Reader) MissingMembers(set *appsv1.StatefulSet) (missing []*v1.Pod) {
+	first, end := ordinalsOf(set)
+	for ordinal := first; ordinal < end; ordinal++ {
+		name := memberName(set, ordinal)
+		if r.Pod(name) != nil {
+			continue
+		}
+
+		pod := Placeholder(name, set.Spec.Template, metav1.NewControllerRef(set, appsv1.SchemeGroupVersion.WithKind("StatefulSet")))
+		hasOwnClaim := false
+		for _, template := range set.Spec.VolumeClaimTemplates {
+			claim := template.Name + "-" + name.Name
+			hasOwnClaim = hasOwnClaim || r.Claim(types.NamespacedName{Namespace: name.Namespace, Name: claim}) != nil
+
+			// The StatefulSet replaces a volume of the same name, which some operators put there.
+			pod.Spec.Volumes = slices.DeleteFunc(pod.Spec.Volumes, func(vol v1.Volume) bool { return vol.Name == template.Name })
+			source := v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
+			pod.Spec.Volumes = append(pod.Spec.Volumes, v1.Volume{Name: template.Name, VolumeSource: source})
+		}
+
+		if hasOwnClaim || len(set.Spec.VolumeClaimTemplates) == 0 {
+			missing = append(missing, pod)
+		}
+
+		// Nothing shows that the set has ever come further. So a huge number of replicas costs nothing.
+		if !hasOwnClaim {
+			break
+		}
+	}
+	return missing
+}
+
+// Placeholder stands for a pod that its owner has not created.
+func Placeholder(name types.NamespacedName, template v1.PodTemplateSpec, owner *metav1.OwnerReference) *v1.Pod {
+	return &v1.Pod{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: name.Namespace, Name: name.Name, Labels: template.Labels, Annotations: template.Annotations,
+			OwnerReferences: []metav1.OwnerReference{*owner},
+		},
+		Spec: v1.PodSpec{Volumes: slices.Clone(template.Spec.Volumes)},
+	}
 }
 
 // orderedSetOf returns a pod's StatefulSet if that has the policy OrderedReady, or nil.

@@ -357,19 +357,21 @@ func (l *Leases) ClearFailure(node string) {
 func (s State) Alive() bool { return !s.GivenUp() && s.Heartbeat == LeaseRenewed }
 
 // LastHeartbeat returns a node's last sign of life, or zero. It is for display and never for a decision: until a
-// renewal is observed it believes the node's clock, so that a new leader does not show a dead node as healthy.
+// renewal is observed it believes the node's clock, so that a new leader does not show a dead node as healthy for long.
 func (l *Leases) LastHeartbeat(node string) (at time.Time, overdue bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
+	now := l.cfg.Clock.Now()
 	seen := l.seen[node]
-	if !seen.renewed {
-		if renewTime := l.cfg.Cache.RenewTime(node); seen.at.IsZero() || renewTime.Before(seen.at) {
-			seen.at = renewTime
-		}
+
+	// A node whose clock is behind would otherwise look dead until its next renewal, and its pods would page.
+	canJudge := seen.renewed || seen.isLate(now)
+	if renewTime := l.cfg.Cache.RenewTime(node); !seen.renewed && (seen.at.IsZero() || renewTime.Before(seen.at)) {
+		seen.at = renewTime
 	}
 
-	return seen.at, !seen.at.IsZero() && l.expired(node, seen, l.cfg.Clock.Now())
+	return seen.at, canJudge && !seen.at.IsZero() && l.expired(node, seen, now)
 }
 
 // NotRenewing returns the nodes that have not been seen to renew their Leases in time. LastHeartbeat finds no other overdue.

@@ -81,11 +81,7 @@ func (t *Tracker) describe(o *outage, e explanation, subject move.Subject, now t
 
 	pod := downPod{
 		downFor: now.Sub(move.Latest(o.since, o.waivedUntil)), stays: o.stays(e, now),
-		inMaintenance: o.announced, workloadAtFault: o.workloadAtFault,
-	}
-	if o.announced {
-		fate := t.reader.FateOf(o.pod)
-		pod.secondWriterSoon = fate.SecondWriter && fate.After < pageInMaintenanceAfter
+		inMaintenance: t.isInMaintenance(*o), workloadAtFault: o.workloadAtFault,
 	}
 	out.Pages = pod.pages()
 	out.Blocked = out.Pages || pod.stays || IsOverdue(o.wait, now)

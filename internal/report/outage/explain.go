@@ -8,11 +8,14 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	volumehelpers "k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -130,7 +133,7 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 
 	switch reason := e.why.Reason; {
 	case reason == move.MountFails: // The kubelet has had errors for a minute already.
-		e.since = move.Earlier(o.since, waitingSince(o.pod))
+		e.since = move.Earlier(o.since, podstate.WaitingSince(o.pod))
 		e.hasFailed = true
 	case reason == move.HeldUntilClean: // It lasts until a user reboots the node.
 		e.failing = true
@@ -189,7 +192,7 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 		return explanation{step: status.Starting, why: t.explainNoSuccessor(o.pod)}
 	case o.runsTwice:
 		return explanation{step: status.Refused, final: true}.because(move.SecondWriter,
-			"the pod may still write its volume on node "+o.node+", and "+describeOwner(o.pod)+" has started a second copy on another node")
+			"the pod may still write its volume on node "+o.node+", and "+podstate.DescribeOwner(o.pod)+" has started a second copy on another node")
 	case o.pod.Spec.NodeName == o.node && !o.stayed && !slices.ContainsFunc(t.reader.VolumesOf(o.pod), t.isOurs):
 		return explanation{step: status.Refused, why: move.Finding{
 			Reason: move.NotWatched, Detail: move.Join(", and ", o.detail, "ha-sidecar watches no volume of the pod, so it does not move it"),
@@ -202,7 +205,7 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 		return t.explainStart(o.pod)
 	case o.stayed && t.isCutOff(o.pod):
 		return starting.because(move.HeldUntilClean, "node "+o.node+" is back, but the storage refuses it until its old mounts are gone")
-	case o.stayed && !waitingSince(o.pod).IsZero():
+	case o.stayed && !podstate.WaitingSince(o.pod).IsZero():
 		return t.explainStart(o.pod)
 	case o.stayed && o.relapsed:
 		return starting.because(move.NodeFlaps, "node "+o.node+" keeps failing and coming back, and the pod does not become Ready there")
@@ -242,6 +245,17 @@ func explainDetach(va *storagev1.VolumeAttachment) explanation {
 func (t *Tracker) explainUnscheduled(o *outage) explanation {
 	e := explanation{step: status.Starting, since: o.pod.CreationTimestamp.Time}
 	detail := move.Join(": ", "the pod has no node yet", kube.ConditionOf(o.pod, v1.PodScheduled).Message)
+
+	// No further node would help while the pod lacks a volume.
+	for _, claim := range t.reader.ClaimsOf(o.pod) {
+		if claim.Spec.VolumeName == "" && metav1.HasAnnotation(claim.ObjectMeta, volumehelpers.AnnStorageProvisioner) {
+			e.failing = true
+			e = e.because(move.Unscheduled, "the pod has no node yet, because the driver has created no volume for claim "+claim.Name)
+			e.why.Remedy = fmt.Sprintf("read the driver's error in kubectl describe pvc -n %s %s, and check the storage system", claim.Namespace, claim.Name)
+			return e
+		}
+	}
+
 	if node, err := t.nodes.Get(o.node); err == nil && catalog.GroupOf(node).Name != "" {
 		return e.because(move.AwaitingNode, detail)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -98,7 +99,7 @@ func (t *Tracker) successorsIn(m status.PastMove, pv *v1.PersistentVolume, known
 	})
 }
 
-// ofOpenRecords returns the outages that a new leader can know only from the records of moves.
+// ofOpenRecords returns the outages that only the records of moves show.
 func (t *Tracker) ofOpenRecords() (open []outage) {
 	for pv, m := range t.openRecords() {
 		f := failure{node: m.From, kind: m.Failure, since: cmp.Or(m.Failed, m.Began), before: m.Before}
@@ -115,37 +116,35 @@ func (t *Tracker) ofOpenRecords() (open []outage) {
 			}
 		}
 	}
+
+	// A pod that is gone has a placeholder for each of its claims, and all leaders must take the same one.
+	slices.SortStableFunc(open, func(a, b outage) int { return slices.Compare(claimNames(a.pod), claimNames(b.pod)) })
 	return open
 }
 
 // ofMovedPod returns the outage of a pod that the record of a move names. If the pod is gone, it builds a placeholder
-// with the claim and the kind of owner. The name of a StatefulSet is derived from the name of its pod.
+// with the claim and the kind of owner.
 func (t *Tracker) ofMovedPod(f failure, m status.PastMove, key, claim string) outage {
 	namespace, name, _ := strings.Cut(key, "/")
+	o := outage{failure: f, wantedAt: m.Ended, isSuccessor: !m.Recreated.IsZero()}
 	if pod, err := t.pods.Pods(namespace).Get(name); err == nil {
-		return outage{failure: f, pod: pod, wantedAt: m.Ended}
+		o.pod = pod
+		return o
 	}
 
-	kind := cmp.Or(m.OwnerKind, "StatefulSet")
+	owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: cmp.Or(m.OwnerKind, "StatefulSet"), Controller: ptr.To(true)}
 	if m.OwnerKind == "" && len(t.replicaSetsOfClaim(namespace+"/"+claim)) > 0 {
-		kind = "ReplicaSet"
+		owner.Kind = "ReplicaSet"
 	}
-
-	var wantedAt time.Time
-	if kind != "StatefulSet" {
-		wantedAt = m.Ended
-	}
-
-	owner := metav1.OwnerReference{Kind: kind, Controller: ptr.To(true)}
-	if kind == "StatefulSet" {
+	if owner.Kind == "StatefulSet" {
 		owner.Name = strings.TrimSuffix(strings.TrimRight(name, "0123456789"), "-")
 	}
 
 	source := v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
-	return outage{failure: f, gone: true, wantedAt: wantedAt, pod: &v1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, OwnerReferences: []metav1.OwnerReference{owner}},
-		Spec:       v1.PodSpec{Volumes: []v1.Volume{{VolumeSource: source}}},
-	}}
+	template := v1.PodTemplateSpec{Spec: v1.PodSpec{Volumes: []v1.Volume{{VolumeSource: source}}}}
+	o.pod = move.Placeholder(types.NamespacedName{Namespace: namespace, Name: name}, template, &owner)
+	o.gone = true
+	return o
 }
 
 // completeRecords adds the times of the failure and of the recovery to the open records of moves. before has the
@@ -168,7 +167,7 @@ func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m
 		m.Before = f.before
 		for _, name := range m.Pods {
 			if o, down := before[name]; down && !o.wantedAt.IsZero() {
-				m.OwnerKind = ownerOf(o.pod).Kind
+				m.OwnerKind = podstate.OwnerOf(o.pod).Kind
 			}
 		}
 	}
@@ -183,7 +182,8 @@ func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m
 		m.Recovered = m.Ended
 		m.Unwanted = true
 	}
-	if m.Recovered.IsZero() && !isNew {
+	isFirstSuccessor := len(successors) > 0 && m.Recreated.IsZero()
+	if m.Recovered.IsZero() && !isNew && !isFirstSuccessor {
 		return nil
 	}
 
@@ -259,7 +259,7 @@ func (t *Tracker) failureOf(pv *v1.PersistentVolume, m status.PastMove, known ma
 // recoveredAt returns when the last successor had recovered, or zero. A kubelet's clock cannot put that before the move's end.
 func recoveredAt(m status.PastMove, successors []*v1.Pod) (at time.Time) {
 	for _, pod := range successors {
-		if !isAsWell(pod, m.Before) {
+		if !podstate.IsAsWell(pod, m.Before) {
 			return time.Time{}
 		}
 		at = move.Latest(at, m.Ended, move.ReadyChangedAt(pod), kube.ConditionOf(pod, v1.PodReadyToStartContainers).LastTransitionTime.Time)

@@ -24,7 +24,7 @@ import (
 )
 
 // Read returns the stateful pods that are down in a namespace, or in all, by the API objects alone. It needs no
-// leader, and only the right to list. It finds no lost path under a running pod, and no pod that is gone.
+// leader, and only the right to list. It finds no lost path under a running pod.
 func Read(ctx context.Context, client kubernetes.Interface, namespace string, clk clock.PassiveClock) ([]status.Outage, error) {
 	caches := kube.NewInformers(client) // they are filled here, and never run
 	statefulSets := caches.Apps().V1().StatefulSets().Informer()
@@ -58,12 +58,8 @@ func Read(ctx context.Context, client kubernetes.Interface, namespace string, cl
 		return nil, err
 	}
 
-	for _, node := range core.Pods().Informer().GetIndexer().ListIndexFuncValues(byNode) {
-		t.noteIfMissing(node)
-	}
-
 	t.undetected = move.NoAnswer
-	outages, _ := t.Now()
+	outages := t.Now().Outages
 	if namespace != metav1.NamespaceAll {
 		outages = slices.DeleteFunc(outages, func(o status.Outage) bool { return o.Namespace != namespace })
 	}

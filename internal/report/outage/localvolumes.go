@@ -1,7 +1,10 @@
 package outage
 
 import (
+	"strings"
+
 	v1 "k8s.io/api/core/v1"
+	volumehelpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
@@ -27,6 +30,42 @@ func (t *Tracker) findLocalVolume(o *outage) *v1.PersistentVolume {
 		}
 	}
 	return nil
+}
+
+// findPinnedPods returns the pods that have no node, by the node that has their local volume. That Node may be deleted.
+func (t *Tracker) findPinnedPods() map[string][]*v1.Pod {
+	pinned := map[string][]*v1.Pod{}
+	for _, pod := range t.unreadyPods(unscheduled) {
+		for _, pv := range t.reader.VolumesOf(pod) {
+			if node := t.nodeOfLocalVolume(pv); node != "" {
+				pinned[node] = append(pinned[node], pod)
+			}
+		}
+	}
+	return pinned
+}
+
+// nodeOfLocalVolume returns the name of the node whose disks have a volume, or "".
+func (t *Tracker) nodeOfLocalVolume(pv *v1.PersistentVolume) (name string) {
+	if !isLocal(pv) || pv.Spec.NodeAffinity == nil || pv.Spec.NodeAffinity.Required == nil {
+		return ""
+	}
+
+	// If no Node matches, the label's value is the best name for the one that was deleted.
+	for _, term := range pv.Spec.NodeAffinity.Required.NodeSelectorTerms {
+		for _, label := range term.MatchExpressions {
+			name = strings.Join(label.Values, ", ")
+		}
+	}
+
+	t.reader.AnyNode(func(node *v1.Node) bool {
+		matches := volumehelpers.CheckNodeAffinity(pv, node.Labels) == nil
+		if matches {
+			name = node.Name
+		}
+		return matches
+	})
+	return name
 }
 
 func isLocal(pv *v1.PersistentVolume) bool {

@@ -25,7 +25,8 @@ func (t *Tracker) isAnnounced(o, earlier outage, evidence volume.NodeEvidence) b
 	case earlier.announced:
 		return earlier.node == o.node || o.kind == status.Stuck
 	case o.kind == status.Stuck: // A drain leaves a pod without a node if no other one fits.
-		return isNew && isYoung && o.pod.Spec.NodeName == "" && t.reader.AnyNode(func(node *v1.Node) bool { return node.Spec.Unschedulable })
+		isUnscheduled := !o.gone && o.pod.Spec.NodeName == ""
+		return isNew && isYoung && isUnscheduled && t.reader.AnyNode(func(node *v1.Node) bool { return node.Spec.Unschedulable })
 	case o.kind != status.DeadNode:
 		return false
 	case evidence.IsRebooting(o.node):

@@ -10,34 +10,63 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// remembered returns the outages of the last check, which last until a pod has recovered: those that follow a failure,
-// and those of stuck pods. A pod whose own node is back is left out while it waits for a volume of another failed node.
-func (t *Tracker) remembered(last map[string]outage, waiting []outage) (afterFailure, stuck []outage) {
-	awaitsDetach := map[*v1.Pod]bool{}
-	for _, o := range waiting {
-		awaitsDetach[o.pod] = o.isSuccessor
-	}
+// This file has what only a running leader knows. That dates and explains an outage, and can add a pod to those that
+// findDown has found. It never takes one away.
 
+// recall adds the outages of the last check to those in found.
+func (t *Tracker) recall(found map[string]outage, evidence volume.NodeEvidence) {
+	last := *t.last.Load()
+	earlierOf := maps.Collect(maps.All(last))
+
+	// A failure may leave no trace in the objects while its pod has not recovered, as when Kubernetes has replaced it.
 	for _, name := range slices.Sorted(maps.Keys(last)) {
-		o := last[name]
-		o.pod, o.gone = t.refresh(o.pod)
+		earlier := last[name]
+		earlier.pod, earlier.gone = t.refresh(earlier.pod)
+		earlier.stayed = earlier.isActive() && !earlier.isSuccessor && earlier.kind != status.Stuck
 
-		// A stuck pod keeps its time if it is replaced, so that deleting it again and again silences no page.
-		if o.kind == status.Stuck {
-			if !o.workloadAtFault {
-				stuck = append(stuck, o)
-			}
+		// Without a failure, only the objects can tell a missing pod from a scale-down.
+		o, down := t.follow(earlier, evidence)
+		if o.gone && o.kind == status.Stuck {
+			continue
+		}
+		if !down || !t.isListed(o) && !t.hasLostItsVolumes(o) {
 			continue
 		}
 
-		o.stayed = o.isActive() && !o.isSuccessor
-		if !o.stayed || !awaitsDetach[o.pod] {
-			afterFailure = append(afterFailure, o)
+		// A ReplicaSet gives the successor another name.
+		current := move.PodName(o.pod)
+		if _, known := earlierOf[current]; !known {
+			earlierOf[current] = last[name]
+		}
+
+		if known, isKnown := found[current]; !isKnown || known.gone || known.kind == status.Stuck && o.kind != status.Stuck {
+			found[current] = o
 		}
 	}
-	return afterFailure, stuck
+
+	now, checkedAt := t.cfg.Clock.Now(), *t.checkedAt.Load()
+	inMaintenance := nodesInMaintenance(last)
+	for name, o := range found {
+		earlier := earlierOf[name]
+		if earlier.kind == status.Stuck && earlier.workloadAtFault && o.kind != status.Stuck {
+			earlier = outage{}
+		}
+
+		joinsMaintenance := o.kind == status.DeadNode && earlier.pod == nil && inMaintenance.Has(o.node)
+		o.announced = joinsMaintenance || t.isAnnounced(o, earlier, evidence)
+
+		o.limitAge(checkedAt)
+		o.continueFrom(earlier, now)
+		o.workloadAtFault = t.isWorkloadAtFault(o)
+
+		if t.isWaived(o) {
+			o.waivedUntil = now
+		}
+		found[name] = o
+	}
 }
 
 // refresh returns the present state of a pod, or the given one if the pod is gone.
@@ -49,90 +78,22 @@ func (t *Tracker) refresh(pod *v1.Pod) (_ *v1.Pod, gone bool) {
 	return current, false
 }
 
-// ownedPods returns the pods that belong to the pod of an outage or to its predecessor, such as KubeVirt's pod for a
-// hotplugged disk. They have to be remembered, because they can disappear between two checks.
-func (t *Tracker) ownedPods(o, earlier outage) []*v1.Pod {
-	owned := slices.DeleteFunc(slices.Clone(earlier.owned), t.isGone)
-	for _, pod := range t.podsOn(o.node) {
-		belongs := move.IsOwnedBy(pod, "Pod") && ownerOf(pod).UID == o.pod.UID
-		isKnown := slices.ContainsFunc(owned, func(other *v1.Pod) bool { return other.UID == pod.UID })
-		if belongs && !isKnown && isActive(pod) {
-			owned = append(owned, pod)
-		}
-	}
-	return owned
-}
-
-func (t *Tracker) isGone(pod *v1.Pod) bool {
-	_, gone := t.refresh(pod)
-	return gone
-}
-
-// goneWithOwners returns the pods that have disappeared while their owning pod was down, even if no failure has hit them.
-func (t *Tracker) goneWithOwners(last map[string]outage) (gone []outage) {
-	for _, name := range slices.Sorted(maps.Keys(last)) {
-		for _, pod := range last[name].owned {
-			if !t.isGone(pod) {
-				continue
-			}
-
-			o := last[name].hit(pod)
-			o.gone = true
-			o.wantedAt = t.cfg.Clock.Now()
-			gone = append(gone, o)
-		}
-	}
-	return gone
-}
-
-// bySuccessor returns the outages of the last check by pod. It also lists each one whose pod has ended under the names
-// of that pod's successors, which a ReplicaSet names anew.
-func (t *Tracker) bySuccessor(last map[string]outage, remembered []outage) map[string]outage {
-	byName := maps.Clone(last)
-	for _, o := range remembered {
-		if o.isActive() {
-			continue
-		}
-
-		for _, pod := range t.successorsOf(o) {
-			if _, known := byName[move.PodName(pod)]; !known {
-				byName[move.PodName(pod)] = last[move.PodName(o.pod)]
-			}
-		}
-	}
-	return byName
-}
-
-// sinceLastCheck makes outages begin no earlier than the last check. It is for those that only a move shows, because
-// the move may be much older: if a node comes back while its fence is pending, its pods work until the fence takes
-// effect. An outage that the last check already had gets its age back in continueFrom.
-func (t *Tracker) sinceLastCheck(outages []outage) []outage {
-	for i := range outages {
-		outages[i].since = move.Latest(outages[i].since, *t.checkedAt.Load())
-	}
-	return outages
-}
-
-// beforeFailure returns the part of an earlier outage that carries over once a failure hits the pod. Only the outage of
-// a stuck pod is changed.
-func (o outage) beforeFailure(now time.Time) outage {
+// limitAge keeps an outage from beginning while its pod still worked. The objects may suggest that, since a kubelet's
+// clock can be wrong, and a move can be older than the outage that it causes. A new leader has to believe them.
+func (o *outage) limitAge(checkedAt time.Time) {
 	switch {
-	case o.kind != status.Stuck:
-		return o
-	case o.workloadAtFault:
-		return outage{}
-	case o.isOrdinaryStart(now): // It was no outage yet, but the pod has not worked since then.
-		return outage{failure: failure{since: o.since}}
+	case checkedAt.IsZero():
+	case o.showsLate:
+		o.since = move.Latest(o.since, o.pod.CreationTimestamp.Time)
+	default:
+		o.since = move.Latest(o.since, checkedAt)
 	}
-
-	o.before = status.PodStarted // Nothing shows that its successor could not start.
-	return o
 }
 
 // podStates are in the order in which a pod reaches them.
 var podStates = []status.PodState{status.PodScheduled, status.PodStarted, status.PodReady}
 
-// continueFrom adds what only the last check knows. earlier is zero if the outage is new.
+// continueFrom adds what the last check knew of the outage. earlier is zero if the outage is new.
 func (o *outage) continueFrom(earlier outage, now time.Time) {
 	o.since = move.Earlier(o.since, earlier.since)
 	o.confirmed = cmp.Or(earlier.confirmed, o.confirmed)
@@ -140,8 +101,9 @@ func (o *outage) continueFrom(earlier outage, now time.Time) {
 	o.failingSince = earlier.failingSince
 	o.waivedUntil = earlier.waivedUntil
 
-	if !o.stayed {
-		o.hitAt = now
+	o.hitAt = now
+	if o.stayed {
+		o.hitAt = earlier.hitAt
 	}
 
 	// If the first pod was Ready, the outage lasts until a pod is Ready, even if a failure hits a successor before that.
@@ -154,15 +116,7 @@ func (o *outage) continueFrom(earlier outage, now time.Time) {
 		o.wantedAt = now
 	}
 
-	o.relapsed = o.relapsed || earlier.relapsed
-	if !o.relapsed && o.isHitAgain(earlier) {
-		o.relapsed = true
-
-		// The node was probably failing already when the pod stopped being Ready.
-		if !move.IsReady(o.pod) && !wasNeverReady(o.pod) {
-			o.since = move.Earlier(o.since, move.Latest(move.ReadyChangedAt(o.pod), o.since.Add(-hangShowsWithin)))
-		}
-	}
+	o.relapsed = o.relapsed || earlier.relapsed || o.isHitAgain(earlier)
 }
 
 // isHitAgain reports whether a failure has hit a pod that was still recovering from an earlier one.

@@ -10,13 +10,10 @@ func TestWhenAPodPages(t *testing.T) {
 		pod   downPod
 		after time.Duration
 	}{
-		"it stays":                           {downPod{stays: true}, 90 * time.Second},
-		"it is being moved":                  {downPod{}, 5 * time.Minute},
-		"it stays in maintenance":            {downPod{stays: true, inMaintenance: true}, 10 * time.Minute},
-		"it waits in maintenance":            {downPod{inMaintenance: true}, 10 * time.Minute},
-		"it stays, and would be run twice":   {downPod{stays: true, inMaintenance: true, secondWriterSoon: true}, 90 * time.Second},
-		"it waits, and would be run twice":   {downPod{inMaintenance: true, secondWriterSoon: true}, 5 * time.Minute},
-		"it is moved before it is run twice": {downPod{secondWriterSoon: true}, 5 * time.Minute},
+		"it stays":                {downPod{stays: true}, 90 * time.Second},
+		"it is being moved":       {downPod{}, 5 * time.Minute},
+		"it stays in maintenance": {downPod{stays: true, inMaintenance: true}, 10 * time.Minute},
+		"it waits in maintenance": {downPod{inMaintenance: true}, 10 * time.Minute},
 	} {
 		for downFor, want := range map[time.Duration]bool{c.after - time.Second: false, c.after: true, 24 * time.Hour: true} {
 			c.pod.downFor = downFor

@@ -11,6 +11,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -19,10 +20,9 @@ import (
 // Ready, or when the pod's controller wants no successor.
 
 const (
-	// firstReportWithin is how soon after its scheduling the kubelet reports a new pod as not Ready.
-	firstReportWithin = 5 * time.Second
-	// soundAfter is how long a node must have worked since its failure before a pod that is not Ready is blamed on its program.
-	soundAfter = 5 * time.Minute
+	// soundAfter is how long a node must have worked since its failure before a pod that is not Ready is blamed on its
+	// program. A node whose container runtime hangs is Ready for three minutes at a time.
+	soundAfter = 210 * time.Second
 )
 
 // noticedBy dates a failure back to when it made a pod unready, if that was shortly before the failure was reported.
@@ -39,34 +39,14 @@ func (f failure) hit(pod *v1.Pod) outage {
 	switch {
 	case move.IsReady(pod):
 		f.before = status.PodReady
-	case f.kind == status.DeadNode && longBefore(waitingSince(pod)):
+	case f.kind == status.DeadNode && longBefore(podstate.WaitingSince(pod)):
 		f.before = status.PodScheduled
-	case longBefore(move.ReadyChangedAt(pod)), wasNeverReady(pod):
+	case longBefore(move.ReadyChangedAt(pod)), podstate.WasNeverReady(pod):
 		f.before = status.PodStarted
 	default:
 		f.before = status.PodReady
 	}
-	return outage{failure: f, pod: pod}
-}
-
-// wasNeverReady reports whether a pod that is not Ready has been so since its kubelet first reported it.
-func wasNeverReady(pod *v1.Pod) bool {
-	scheduledAt := move.Latest(pod.CreationTimestamp.Time, kube.ConditionOf(pod, v1.PodScheduled).LastTransitionTime.Time)
-	passesProbes := move.PassesProbes(pod) && !hasUnreadyInitContainer(pod)
-	return !passesProbes && move.ReadyChangedAt(pod).Sub(scheduledAt) < firstReportWithin
-}
-
-// isAsWell reports whether a pod has reached a state. If the state is unknown, the pod only has to start.
-func isAsWell(pod *v1.Pod, before status.PodState) bool {
-	switch before {
-	case status.PodReady:
-		return move.IsReady(pod)
-	case status.PodScheduled:
-		return pod.Spec.NodeName != ""
-	default:
-		hasStarted := !move.WaitsForMounts(pod) && waitingSince(pod).IsZero()
-		return move.IsReady(pod) || hasStarted
-	}
+	return outage{failure: f, pod: pod, showsLate: true}
 }
 
 // follow passes an outage on to the pod's successor, and reports whether the outage lasts. The tracker, the record of a
@@ -87,13 +67,11 @@ func (t *Tracker) follow(o outage, evidence volume.NodeEvidence) (_ outage, down
 	}
 
 	if len(successors) == 0 {
-		// Without a failure, nothing shows that a missing pod is more than a scale-down.
-		hasLeft := o.kind == status.Stuck && o.gone
-		return o, !hasLeft && t.needsSuccessor(o)
+		return o, t.needsSuccessor(o)
 	}
 
 	for _, pod := range successors {
-		if !isAsWell(pod, o.before) {
+		if !podstate.IsAsWell(pod, o.before) {
 			hasEnded := t.hasRecovered(pod, o.since) || o.wasReplacedBefore(pod)
 			return outage{failure: o.failure, pod: pod, isSuccessor: true}.onItsNode(), !hasEnded
 		}
@@ -115,7 +93,7 @@ func (o outage) wasReplacedBefore(pod *v1.Pod) bool {
 	if o.pod.DeletionTimestamp != nil {
 		endedAt = o.pod.DeletionTimestamp.Time
 	}
-	hasWorked := move.HasStarted(pod) && !wasNeverReady(pod)
+	hasWorked := move.HasStarted(pod) && !podstate.WasNeverReady(pod)
 	return hasWorked || pod.CreationTimestamp.After(endedAt.Add(successorWithin))
 }
 
@@ -131,20 +109,21 @@ func (o outage) onItsNode() outage {
 func (t *Tracker) isStillDown(o outage) bool {
 	// The end of the failure is not the end of the outage: the pod must also get back to its state from before.
 	recovers := o.isSuccessor || o.stayed || o.kind == status.Stuck
-	if !recovers || !isAsWell(o.pod, o.before) || t.isCutOff(o.pod) {
+	if !recovers || !podstate.IsAsWell(o.pod, o.before) || t.isCutOff(o.pod) {
 		return true
 	}
 
 	// If a Node is deleted and registers again, nothing has marked its pods as not Ready. Their status is the old one.
 	state, _ := t.stateOf(o.pod.Spec.NodeName)
-	isStale := move.ReadyChangedAt(o.pod).Before(state.Since) && t.cfg.Clock.Since(state.Since) < firstReportWithin
+	isStale := move.ReadyChangedAt(o.pod).Before(state.Since) && t.cfg.Clock.Since(state.Since) < podstate.FirstReportWithin
 	if o.stayed && isStale {
 		return true
 	}
 
 	// A node that has just been away may fail again, so a pod that is not Ready there is not blamed on its program yet.
-	isUncertain := o.stayed && o.kind == status.DeadNode && o.before == status.PodStarted && !move.IsReady(o.pod)
-	return isUncertain && t.cfg.Clock.Since(o.hitAt) < soundAfter
+	mayHang := move.Runs(o.pod) && !move.IsReady(o.pod) && !podstate.WasNeverReady(o.pod)
+	isUncertain := o.stayed && o.kind == status.DeadNode && mayHang
+	return isUncertain && t.cfg.Clock.Since(move.Latest(state.Since, o.hitAt)).Abs() < soundAfter
 }
 
 // runsTwice reports whether Kubernetes has started a second writer on another node, while the pod may still write.
@@ -165,7 +144,7 @@ func (t *Tracker) runsTwice(o outage, successors []*v1.Pod, evidence volume.Node
 	responds := state.Phase() < nodestate.Overdue
 
 	// A kubelet that is just back has yet to report its pods. After a reboot, their containers only seem to run.
-	isJustBack := responds && t.cfg.Clock.Since(state.Since) < stopsWithin
+	isJustBack := responds && t.cfg.Clock.Since(state.Since) < podstate.StopsWithin
 	ranTwiceInThisBoot := o.runsTwice && o.bootID == state.BootID
 	if isJustBack && !ranTwiceInThisBoot {
 		return false
@@ -213,7 +192,7 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 	pods = slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return pod.CreationTimestamp.Before(&o.pod.CreationTimestamp) })
 
 	// Several workloads may share the claim. After a rollout, the successor has another owner too.
-	hasOtherOwner := func(pod *v1.Pod) bool { return ownerOf(pod).Name != ownerOf(o.pod).Name }
+	hasOtherOwner := func(pod *v1.Pod) bool { return podstate.OwnerOf(pod).Name != podstate.OwnerOf(o.pod).Name }
 	if own := slices.DeleteFunc(slices.Clone(pods), hasOtherOwner); len(own) > 0 {
 		return own
 	}
@@ -230,6 +209,6 @@ func hasEphemeralVolume(pod *v1.Pod) bool {
 // unreadyPodsOfOwner finds the successors that no claim leads to.
 func (t *Tracker) unreadyPodsOfOwner(pod *v1.Pod) []*v1.Pod {
 	return slices.DeleteFunc(slices.Concat(t.unreadyPods(unscheduled), t.unreadyPods(troubled)), func(other *v1.Pod) bool {
-		return other.Namespace != pod.Namespace || ownerOf(other).Name != ownerOf(pod).Name
+		return other.Namespace != pod.Namespace || podstate.OwnerOf(other).Name != podstate.OwnerOf(pod).Name
 	})
 }

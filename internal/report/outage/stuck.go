@@ -1,18 +1,17 @@
 package outage
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -20,8 +19,6 @@ import (
 const (
 	// startsWithin is the usual time for an attach, a mount and a sandbox. A pod that waits longer counts as down.
 	startsWithin = time.Minute
-	// stopsWithin is how long after its grace period a deleted pod may remain before it counts as unable to stop.
-	stopsWithin = 30 * time.Second
 	// maxQuote limits the length of an attach error that status repeats.
 	maxQuote = 500
 )
@@ -30,9 +27,9 @@ const (
 func (t *Tracker) stuck() (stuck []outage) {
 	for _, pod := range slices.Concat(t.unreadyPods(troubled), t.unreadyPods(unscheduled)) {
 		// It is normal for a Job to wait until a node has room.
-		isQueued := pod.Spec.NodeName == "" && !isService(pod)
-		if since := waitingSince(pod); !since.IsZero() && ownerOf(pod).Kind != "" && !isQueued {
-			stuck = append(stuck, outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: since}, pod: pod})
+		isQueued := pod.Spec.NodeName == "" && !podstate.IsService(pod)
+		if since := podstate.WaitingSince(pod); !since.IsZero() && podstate.OwnerOf(pod).Kind != "" && !isQueued {
+			stuck = append(stuck, outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: since, before: status.PodStarted}, pod: pod})
 		}
 	}
 
@@ -42,7 +39,7 @@ func (t *Tracker) stuck() (stuck []outage) {
 		}
 
 		// A successor that waits for this pod is stuck itself. One that does not wait may be a second writer.
-		o := outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: deletedAt(pod)}, pod: pod}
+		o := outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: podstate.DeletedAt(pod), before: status.PodStarted}, pod: pod, showsLate: true}
 		successors := t.successorsOf(o)
 		if len(successors) == 0 || t.runsTwice(o, successors, volume.NodeEvidence{}) {
 			stuck = append(stuck, o)
@@ -54,36 +51,17 @@ func (t *Tracker) stuck() (stuck []outage) {
 // isOrdinaryStart reports whether a pod has not waited for long enough to count as down. Its wait is tracked all the
 // same, so that the time does not start again if a successor replaces the pod.
 func (o *outage) isOrdinaryStart(now time.Time) bool {
-	return o.kind == status.Stuck && now.Sub(o.since) < startsWithin && !isOverdueToStop(o.pod, now)
+	return o.kind == status.Stuck && now.Sub(o.since) < startsWithin && !podstate.IsOverdueToStop(o.pod, now)
 }
 
-func (t *Tracker) cannotStop(pod *v1.Pod) bool { return isOverdueToStop(pod, t.cfg.Clock.Now()) }
-
-func isOverdueToStop(pod *v1.Pod, now time.Time) bool {
-	return pod.DeletionTimestamp != nil && now.Sub(stoppedAt(pod)) >= stopsWithin
-}
-
-// deletedAt is when the grace period of a deleted pod began. Services have sent it no new request since.
-func deletedAt(pod *v1.Pod) time.Time {
-	return pod.DeletionTimestamp.Add(-time.Duration(ptr.Deref(pod.DeletionGracePeriodSeconds, 0)) * time.Second)
-}
-
-// stoppedAt returns the end of a deleted pod's grace period, or the end of its last container if that is later. The
-// kubelet's final deletion has no grace period, and so moves the deletion timestamp back.
-func stoppedAt(pod *v1.Pod) time.Time {
-	at := pod.DeletionTimestamp.Time
-	for _, container := range pod.Status.ContainerStatuses {
-		if ended := container.State.Terminated; ended != nil {
-			at = move.Latest(at, ended.FinishedAt.Time)
-		}
-	}
-	return at
+func (t *Tracker) cannotStop(pod *v1.Pod) bool {
+	return podstate.IsOverdueToStop(pod, t.cfg.Clock.Now())
 }
 
 // explainStart reports what a scheduled pod waits for.
 func (t *Tracker) explainStart(pod *v1.Pod) explanation {
 	node := pod.Spec.NodeName
-	e := explanation{step: status.Starting, since: waitingSince(pod)}
+	e := explanation{step: status.Starting, since: podstate.WaitingSince(pod)}
 	if e.since.IsZero() {
 		// The pod has started, and only its readiness is missing.
 		return e.because(move.StepStarting, "the successor on node "+node+" is not Ready yet")
@@ -140,11 +118,11 @@ func (t *Tracker) explainStop(o *outage) explanation {
 		e.final = true
 		return e.because(move.Finalizers, "the old pod has no successor, and is kept by its finalizers "+text.Names(pod.Finalizers))
 	case o.kind == status.Stuck && t.cannotStop(pod):
-		e.since = stoppedAt(pod)
+		e.since = podstate.StoppedAt(pod)
 		return e.because(move.AwaitingKubelet, "the pod's grace period is over, and the kubelet of node "+o.node+" has not stopped it")
 	case pod.DeletionTimestamp == nil:
 		e.failing = true
-		return e.because(move.NoSuccessor, "the pod has ended, and "+describeOwner(pod)+" has created no successor")
+		return e.because(move.NoSuccessor, "the pod has ended, and "+podstate.DescribeOwner(pod)+" has created no successor")
 	}
 	return e.because(move.StepDeleting, "the old pod is still there, and has no successor")
 }
@@ -157,17 +135,7 @@ func (t *Tracker) isKeptByFinalizers(o *outage) bool {
 
 	// A dead node reports the end of its containers only when it is back, long after they have stopped.
 	if o.kind == status.DeadNode {
-		return t.cfg.Clock.Since(o.pod.DeletionTimestamp.Time) >= stopsWithin
+		return t.cfg.Clock.Since(o.pod.DeletionTimestamp.Time) >= podstate.StopsWithin
 	}
 	return t.cannotStop(o.pod)
-}
-
-// describeOwner names a pod's controller. A pod that was rebuilt from the record of a move may have only its kind.
-func describeOwner(pod *v1.Pod) string {
-	owner := ownerOf(pod)
-	name := move.Join(" ", "its "+cmp.Or(owner.Kind, "owner"), owner.Name)
-	if group := move.OperatorGroup(pod); group != "" {
-		return name + " (" + group + ")"
-	}
-	return name
 }

@@ -2,29 +2,20 @@
 // Pods, nodes and health reports decide whether a pod is down; the controllers only explain why. No move depends on
 // this package.
 //
-// When a node dies, the Tracker's next check finds each pod on it, and starts an outage. Every later check adds what
-// the pod waits for, such as a fence. If that wait is late, the outage is shown as blocked, with a remedy, and after
-// some minutes it fires the critical alert. When the pod is replaced, the outage passes to its successor. It ends when
-// that pod is Ready, and the Tracker then writes the times into the PersistentVolume's record of the move.
+// When a node dies, the Tracker's next check finds each pod on it, and adds what the pod waits for, such as a fence. If
+// that wait is late, the outage is shown as blocked, with a remedy. When the pod is replaced, the outage passes to its
+// successor. It ends when that pod is Ready, and the Tracker then writes the times into the record of the move.
 //
-// The files are:
+// Which pods are down follows from the objects, and Prometheus keeps the time of their page (ADR 64). The files are:
 //
-//	tracker.go     checks the outages every two seconds; memory.go carries them from one check to the next
-//	troubled.go    keeps the few nodes and pods that may be in an outage, so that nothing else is visited
-//	find.go        finds the pods that a failure has hit, and their successors
-//	stuck.go       finds the pods that cannot start or stop, without any known failure
-//	containers.go  separates a pod that waits for its node from one that waits for its program
-//	recovery.go    has the rule for when an outage ends
-//	owners.go      decides whether a pod that has ended needs a successor
-//	explain.go     adds the step, and what it waits for; waits.go adds the deadline of that wait
-//	causes.go      finds what lies behind that wait, such as a mass failure or an attacher that hangs
-//	localvolumes.go explains the pods whose data is on their dead node
-//	pager.go       has the rules for when an outage pages, with the facts of maintenance.go and workload.go
-//	describe.go    words the outage, and adds the next step or the remedy
-//	advice.go      finds the nodes where confirm-off or a reboot would fail or do harm
-//	history.go     completes the record of a move when its outage has ended, with the times of attaches.go
-//
-// leaderless.go runs all this once, for a command that finds no leader.
+//	down.go        finds the pods that are down, with stuck.go, missing.go and the indexes of troubled.go
+//	recovery.go    has the rule for when an outage ends, with the facts of owners.go
+//	pager.go       has the rules for when it pages, with the facts of maintenance.go and workload.go
+//	memory.go      adds what only a running leader knows, which can bring a page forward
+//	explain.go     adds the step and what it waits for, with causes.go, localvolumes.go and waits.go
+//	describe.go    words the outage, and adds the next step or the remedy that advice.go allows
+//	history.go     completes the record of a move, with the times of attaches.go
+//	leaderless.go  runs all this once, for a command that finds no leader
 package outage
 
 import (
@@ -40,6 +31,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/informers"
 	appsinformers "k8s.io/client-go/informers/apps/v1"
 	"k8s.io/client-go/kubernetes"
@@ -91,6 +83,8 @@ type Config struct {
 	StopErasesDisks func(*v1.Node) bool
 	// OptIn is true if failover covers only the pods that ask for it (--failover-scope=opt-in).
 	OptIn bool
+	// OverridesBudgets is true if a move may delete a pod that a disruption budget keeps (--override-pdb).
+	OverridesBudgets bool
 	// MayWrite reports whether the process may change objects, which it may while it leads in the mode enforce.
 	MayWrite func() bool
 
@@ -110,12 +104,14 @@ type Tracker struct {
 	volumes corelisters.PersistentVolumeLister
 	reader  move.Reader
 	// replicaSets is not in the shared factory, because the RBAC roles of older versions do not allow it to sync.
-	replicaSets        cache.SharedIndexInformer
-	replicaSetsOfClaim kube.Index[appsv1.ReplicaSet]
-	unreadyNodes       kube.Index[v1.Node]
-	unreadyPods        kube.Index[v1.Pod]
-	missing            missing
-	attaches           attaches
+	replicaSets                          cache.SharedIndexInformer
+	replicaSetsOfClaim, emptyReplicaSets kube.Index[appsv1.ReplicaSet]
+	unreadyNodes                         kube.Index[v1.Node]
+	unreadyPods                          kube.Index[v1.Pod]
+	incompleteSets                       kube.Index[appsv1.StatefulSet]
+	// nodesInUse returns the names of the nodes that have a pod with a claim, or a VolumeAttachment.
+	nodesInUse func() []string
+	attaches   attaches
 	// undetected is the reason that is shown for a pod on a failed node if no controller reports a move for it.
 	undetected move.Reason
 
@@ -126,7 +122,7 @@ type Tracker struct {
 	durations                    *metrics.HistogramVec
 	// last has the outages of the last check, by pod. Only Run replaces it, so that asking changes nothing.
 	last atomic.Pointer[map[string]outage]
-	// checkedAt is the time of that check, or zero.
+	// checkedAt is the time of that check. It is zero until the second one.
 	checkedAt      atomic.Pointer[time.Time]
 	missingObjects atomic.Pointer[missingObjects]
 }
@@ -147,8 +143,8 @@ type outage struct {
 	runsTwice bool
 	// bootID is the boot of the pod's node in which runsTwice was last true.
 	bootID string
-	// owned are the pods that belong to the pod or to its predecessor. They are deleted with their owner.
-	owned []*v1.Pod
+	// showsLate is true if the failure can be older than the first check that finds it, as that of a silent node is.
+	showsLate bool
 	// wantedAt is when the pod was last seen. It is zero if the pod had ended before the outage was found.
 	wantedAt time.Time
 	wait     status.Wait
@@ -191,26 +187,30 @@ func New(cfg Config) (*Tracker, error) {
 		replicaSets: appsinformers.NewReplicaSetInformer(cfg.Client, v1.NamespaceAll, 0, cache.Indexers{}),
 		attaches:    attaches{at: map[string]time.Time{}}, undetected: move.Unconfirmed,
 	}
-	t.last.Store(&map[string]outage{})
+	t.nodesInUse = func() []string {
+		return slices.Concat(pods.GetIndexer().ListIndexFuncValues(byNode), attachments.GetIndexer().ListIndexFuncValues(byNode))
+	}
+	t.last.Store(new(map[string]outage))
 	t.checkedAt.Store(&time.Time{})
 	t.missingObjects.Store(&missingObjects{})
 
-	var errs [15]error
+	var errs [16]error
 	t.podsOn, errs[0] = kube.NewIndex(pods, byNode, indexStatefulPod)
 	t.podsOfClaim, errs[1] = kube.PodsByClaim(pods)
 	t.attachmentsOn, errs[2] = kube.NewIndex(attachments, byNode, func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })
 	t.recorded, errs[3] = kube.NewIndex(core.PersistentVolumes().Informer(), "ha-sidecar/outage/record", indexRecord)
 	errs[4] = set.Register(cfg.Registry)
 	t.replicaSetsOfClaim, errs[5] = kube.NewIndex(t.replicaSets, "ha-sidecar/outage/claim", indexClaims)
-	errs[6] = t.replicaSets.SetTransform(trimReplicaSet)
+	errs[6] = t.replicaSets.SetTransform(kube.Trim)
 	t.unreadyNodes, errs[7] = kube.NewIndex(core.Nodes().Informer(), "ha-sidecar/outage/unready", indexUnreadyNode)
 	t.unreadyPods, errs[8] = kube.NewIndex(pods, "ha-sidecar/outage/unready", indexUnreadyPod)
-	errs[9] = t.watchForMissingNodes()
 	t.reader.Objects, errs[10] = move.CachedObjects(cfg.Informers, cfg.StatefulSets.GetStore())
 	_, errs[11] = attachments.AddEventHandler(kube.OnChange(t.noteAttach))
 	t.allPodsOn, errs[12] = kube.PodsByNode(pods)
 	t.controlPlanePods, errs[13] = kube.NewIndex(pods, "ha-sidecar/outage/control-plane", controlplane.IndexPod)
 	t.attachmentsOf, errs[14] = kube.AttachmentsBySource(attachments)
+	t.incompleteSets, errs[9] = kube.NewIndex(cfg.StatefulSets, "ha-sidecar/outage/incomplete", indexIncompleteSet)
+	t.emptyReplicaSets, errs[15] = kube.NewIndex(t.replicaSets, "ha-sidecar/outage/empty", indexEmptyReplicaSet)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("creating the tracker of outages: %w", err)
 	}
@@ -223,18 +223,24 @@ func (t *Tracker) Run(ctx context.Context) error {
 	defer informer.Wait()
 	informer.Go(func() { t.replicaSets.RunWithContext(ctx) })
 
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(interval):
-		}
-
+	// The first check comes at once, because a new leader may soon delete the pods that show how well they were. The
+	// other controllers may not have read the caches by then, so it does not show that a pod still worked.
+	wait.UntilWithContext(ctx, func(ctx context.Context) {
 		// A panic must not end a process that moves pods.
 		if err := runner.Recover(klog.FromContext(ctx), nil, func() error { return t.check(ctx) }); err != nil {
 			klog.FromContext(ctx).V(2).Info("Failed to read events or to complete the history of moves, retrying", "err", err)
 		}
-	}
+	}, interval)
+	return nil
+}
+
+// find returns the pods that are down now, by namespace and name. It changes nothing that the next check reads.
+func (t *Tracker) find() map[string]outage {
+	evidence := t.cfg.Health.Evidence()
+	found := t.findDown(evidence)
+	t.recall(found, evidence)
+	t.dropPlaceholders(found)
+	return found
 }
 
 // check finds and remembers the outages, and then makes the API requests that follow from them.
@@ -244,24 +250,38 @@ func (t *Tracker) check(ctx context.Context) error {
 	t.attaches.forgetBefore(t.cfg.Clock.Now().Add(-unknownOwnerFor))
 
 	before := *t.last.Swap(&found)
-	t.checkedAt.Store(new(t.cfg.Clock.Now()))
+	if before == nil {
+		return nil
+	}
 
+	t.checkedAt.Store(new(t.cfg.Clock.Now()))
 	return errors.Join(t.completeRecords(ctx, before, found), t.readMissingObjects(ctx, found))
 }
 
-// Now returns the outages, the oldest first, and the waits of their moves by pod.
-func (t *Tracker) Now() (outages []status.Outage, waits map[string]status.Wait) {
+// Snapshot has the pods that are down at one moment.
+type Snapshot struct {
+	// Outages are sorted, the oldest first.
+	Outages []status.Outage
+	// Waits has what the move of each one waits for, by the pod's namespace and name.
+	Waits map[string]status.Wait
+	Timed []Timed
+}
+
+// Now returns the pods that are down.
+func (t *Tracker) Now() Snapshot {
 	found := t.find()
-	outages = t.explainAll(found)
-	slices.SortFunc(outages, func(a, b status.Outage) int {
+	s := Snapshot{Outages: t.explainAll(found), Waits: map[string]status.Wait{}}
+	slices.SortFunc(s.Outages, func(a, b status.Outage) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 
-	waits = map[string]status.Wait{}
 	for name, o := range found {
 		if move.Reason(o.wait.Reason).Row().Effect == move.Delays {
-			waits[name] = o.wait
+			s.Waits[name] = o.wait
+		}
+		if t.isTimed(o, t.cfg.Clock.Now()) {
+			s.Timed = append(s.Timed, Timed{Namespace: o.pod.Namespace, Workload: t.workloadOf(o), Since: o.since})
 		}
 	}
-	return outages, waits
+	return s
 }

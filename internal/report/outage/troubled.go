@@ -1,19 +1,17 @@
 package outage
 
 import (
-	"errors"
-	"sync"
-
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
-// The keys of the indexes that have only the nodes and pods which may be in an outage. At rest they are empty.
+// The keys of the indexes that have only the objects which may be in an outage. At rest they are empty.
 const (
 	troubled    = "troubled"
 	terminating = "terminating"
@@ -22,6 +20,20 @@ const (
 
 func indexUnreadyNode(node *v1.Node) []string {
 	if nodestate.Reported(node).Ready() {
+		return nil
+	}
+	return []string{troubled}
+}
+
+func indexIncompleteSet(set *appsv1.StatefulSet) []string {
+	if wanted := ptr.Deref(set.Spec.Replicas, 1); set.Status.Replicas == wanted && set.Status.ReadyReplicas == wanted {
+		return nil
+	}
+	return []string{troubled}
+}
+
+func indexEmptyReplicaSet(set *appsv1.ReplicaSet) []string {
+	if set.Status.Replicas > 0 || ptr.Deref(set.Spec.Replicas, 1) == 0 || len(indexClaims(set)) == 0 {
 		return nil
 	}
 	return []string{troubled}
@@ -50,70 +62,16 @@ func indexStatefulPod(pod *v1.Pod) []string {
 
 // troubledNodes returns all nodes that are not up, and perhaps some that are.
 func (t *Tracker) troubledNodes() sets.Set[string] {
-	names := t.missingNodes()
+	names := sets.New(t.cfg.Health.NotRenewing()...)
 	for _, node := range t.unreadyNodes(troubled) {
 		names.Insert(node.Name)
 	}
-	return names.Insert(t.cfg.Health.NotRenewing()...)
-}
 
-// missing has the names of deleted Nodes that a pod or a VolumeAttachment may still refer to. An informer's index cannot
-// find them, because it covers only one kind of object.
-type missing struct {
-	mu    sync.Mutex
-	names sets.Set[string]
-}
-
-func (t *Tracker) watchForMissingNodes() error {
-	t.missing.names = sets.New[string]()
-
-	_, errNodes := t.cfg.Informers.Core().V1().Nodes().Informer().AddEventHandler(kube.OnChange(func(before, after *v1.Node) {
-		if after == nil {
-			t.noteIfMissing(before.Name)
-			t.missingNodes() // a standby never asks, and must forget old names too
-		}
-	}))
-
-	_, errPods := t.cfg.Informers.Core().V1().Pods().Informer().AddEventHandler(kube.OnChange(func(_, pod *v1.Pod) {
-		if pod != nil {
-			t.noteIfMissing(pod.Spec.NodeName)
-		}
-	}))
-
-	_, errAttachments := t.cfg.Informers.Storage().V1().VolumeAttachments().Informer().AddEventHandler(kube.OnChange(func(_, va *storagev1.VolumeAttachment) {
-		if va != nil {
-			t.noteIfMissing(va.Spec.NodeName)
-		}
-	}))
-
-	return errors.Join(errNodes, errPods, errAttachments)
-}
-
-func (t *Tracker) noteIfMissing(node string) {
-	t.missing.mu.Lock()
-	defer t.missing.mu.Unlock()
-
-	if t.isMissing(node) {
-		t.missing.names.Insert(node)
-	}
-}
-
-// missingNodes returns the names of the deleted Nodes that still have pods or attachments, and forgets all others.
-func (t *Tracker) missingNodes() sets.Set[string] {
-	t.missing.mu.Lock()
-	defer t.missing.mu.Unlock()
-
-	for name := range t.missing.names {
-		if !t.isMissing(name) {
-			t.missing.names.Delete(name)
+	// A pod or a VolumeAttachment may still refer to a Node that was deleted.
+	for _, name := range t.nodesInUse() {
+		if _, err := t.nodes.Get(name); err != nil {
+			names.Insert(name)
 		}
 	}
-	return t.missing.names.Clone()
-}
-
-func (t *Tracker) isMissing(node string) bool {
-	if _, err := t.nodes.Get(node); node == "" || err == nil {
-		return false
-	}
-	return len(t.podsOn(node)) > 0 || len(t.attachmentsOn(node)) > 0
+	return names
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -16,10 +15,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/tools/pager"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -30,15 +29,6 @@ const (
 	// eventCountsFor is how long a kubelet's event is evidence. The kubelet repeats it only every five minutes once it
 	// has sent many.
 	eventCountsFor = 15 * time.Minute
-)
-
-// The reason for which a container waits is the same whether its spec is wrong, or the node's disk or a volume has failed.
-// Only the message shows which it is.
-var (
-	badConfig = regexp.MustCompile(`couldn't find key|runAsNonRoot`)
-	badImage  = regexp.MustCompile(`(?i)not ?found|manifest unknown|does not exist|denied|unauthorized|forbidden|no match for platform`)
-	// backOffWithoutCause is how a kubelet before 1.32 reports any failed pull between its attempts.
-	backOffWithoutCause = regexp.MustCompile(`^Back-off pulling image "[^"]*"$`)
 )
 
 // missingObjects has the time at which each pod's kubelet last reported a missing Secret or ConfigMap.
@@ -54,17 +44,23 @@ func (t *Tracker) isWorkloadAtFault(o outage) bool {
 		return false
 	}
 	if o.kind == status.Stuck {
-		return hasSpecError(o.pod) || t.lacksObject(o.pod) || t.waitsForOtherReplica(o.pod)
+		return podstate.HasSpecError(o.pod) || t.lacksObject(o.pod) || t.waitsForOtherReplica(o.pod)
 	}
 
 	// The program was not Ready before the failure either. A node that fails again is the more likely cause.
-	return o.stayed && !o.relapsed && isAsWell(o.pod, o.before) && !t.isCutOff(o.pod)
+	return o.stayed && !o.relapsed && podstate.IsAsWell(o.pod, o.before) && !t.isCutOff(o.pod)
+}
+
+// isWaived reports whether the time of an outage stands still, because nothing has failed and the workload is at fault.
+// A new leader only assumes that fault until it has read the events.
+func (t *Tracker) isWaived(o outage) bool {
+	return o.kind == status.Stuck && o.workloadAtFault && !t.missingObjects.Load().readAt.IsZero()
 }
 
 // waitsForOtherReplica reports whether a workload works with a volume for which a further pod waits, as in the rolling
 // update of a Deployment. A StatefulSet's pod has its claim to itself, so it is down whatever keeps the volume.
 func (t *Tracker) waitsForOtherReplica(pod *v1.Pod) bool {
-	return !move.IsOwnedBy(pod, "StatefulSet") && slices.ContainsFunc(t.holdersOfVolumes(pod), isService)
+	return !move.IsOwnedBy(pod, "StatefulSet") && slices.ContainsFunc(t.holdersOfVolumes(pod), podstate.IsService)
 }
 
 // holdersOfVolumes returns the pods that run on other nodes with a volume of this pod that only one node can have.
@@ -75,29 +71,6 @@ func (t *Tracker) holdersOfVolumes(pod *v1.Pod) (holders []*v1.Pod) {
 		}
 	}
 	return slices.DeleteFunc(holders, func(other *v1.Pod) bool { return !move.Runs(other) || other.Spec.NodeName == pod.Spec.NodeName })
-}
-
-// hasSpecError reports whether a container waits for an image, a command, a Secret or a ConfigMap that is missing.
-func hasSpecError(pod *v1.Pod) bool {
-	container := nextContainer(pod)
-	if container == nil {
-		return false
-	}
-
-	// The runtime reports a command that the image lacks in the same way as a failure of its own.
-	if ended := lastEndOf(container); ended != nil && strings.Contains(ended.Message, `exec: "`) {
-		return true
-	}
-
-	switch waiting := ptr.Deref(container.State.Waiting, v1.ContainerStateWaiting{}); waiting.Reason {
-	case "InvalidImageName", "ErrImageNeverPull":
-		return true
-	case "ErrImagePull", "ImagePullBackOff":
-		return badImage.MatchString(waiting.Message) || backOffWithoutCause.MatchString(waiting.Message)
-	case "CreateContainerConfigError":
-		return kube.NamesMissingObject(waiting.Message) || badConfig.MatchString(waiting.Message)
-	}
-	return false
 }
 
 // lacksObject reports whether a pod waits for a Secret or a ConfigMap. A new leader assumes so for the seconds until it

@@ -16,6 +16,7 @@ import (
 // down is what fails at this moment. Unlike a survey, it is computed for each request and scrape.
 type down struct {
 	outages []status.Outage
+	timed   []outage.Timed
 	// waits are what the holds and the fences wait for.
 	waits []status.Wait
 	// ofMoves has what the move of each pod that is down waits for, by the pod's namespace and name.
@@ -33,7 +34,8 @@ func (s *Surveyor) findDown() down {
 	d := down{now: s.cfg.Clock.Now(), ofProcess: s.cfg.ProcessCaveats(), lowerOrdinalDown: s.lowerOrdinalDown}
 	subjectOf := s.cfg.Subjects()
 	d.nodesFail = len(s.cfg.Failover.Troubles().ByNode) > 0
-	d.outages, d.ofMoves = s.cfg.Outages()
+	snapshot := s.cfg.Outages()
+	d.outages, d.ofMoves, d.timed = snapshot.Outages, snapshot.Waits, snapshot.Timed
 	for _, w := range slices.Concat(s.cfg.FenceWaits(), s.cfg.Holds()) {
 		d.waits = append(d.waits, outage.Complete(w, subjectOf(w.Node)))
 	}

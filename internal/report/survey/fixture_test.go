@@ -28,6 +28,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -72,7 +73,7 @@ func newFixture(t testing.TB) *fixture {
 		Operations: func() []move.Progress { return nil }, Unmonitored: func(string) string { return "" }, Problems: func() []status.Problem { return nil },
 		Caveats: zero[[]move.Check], ProcessCaveats: zero[[]move.Check], FenceWaits: zero[[]status.Wait], Holds: zero[[]status.Wait], MovedLastHour: zero[int],
 		Dependencies:     func(context.Context) dependency.Result { return dependency.Result{} },
-		Outages:          func() ([]status.Outage, map[string]status.Wait) { return nil, nil },
+		Outages:          func() outage.Snapshot { return outage.Snapshot{} },
 		Subjects:         func() func(string) move.Subject { return subjectOf },
 		LowerOrdinalDown: func(*v1.Pod) string { return "" },
 	}

@@ -8,6 +8,7 @@ import (
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -16,6 +17,8 @@ const (
 	maxPagingNamespaces = 20
 	// otherNamespaces stands for the namespaces beyond that bound. It is not a valid name of a namespace.
 	otherNamespaces = "_other"
+	// maxTimedWorkloads bounds the series that one namespace can cause.
+	maxTimedWorkloads = 100
 )
 
 // collector has series only while the process surveys, so that a standby adds nothing to a sum. Their labels are
@@ -24,7 +27,7 @@ type collector struct {
 	metricset.Collector
 	surveyor                                               *Surveyor
 	held, pods, protected, unprotected, problems, duration *metrics.Desc
-	down, paging, overdue, moved                           *metrics.Desc
+	down, paging, timed, reports, overdue, moved           *metrics.Desc
 }
 
 func newCollector(s *Surveyor) *collector {
@@ -37,13 +40,25 @@ func newCollector(s *Surveyor) *collector {
 	c.duration = c.Gauge("ha_sidecar_survey_duration_seconds", "How long the last survey of all pods took.")
 	c.down = c.Gauge("ha_sidecar_pods_down", "Covered pods that are down for a cause outside their own program.", "blocked", "reason")
 	c.paging = c.Gauge("ha_sidecar_paging_pods", "Pods that are down after a failure, and need a person or have been down for too long.", "pod_namespace", "reason")
+	c.timed = c.Gauge("ha_sidecar_workload_down", "Pods of a workload that are down now. Prometheus times them for the critical alert.", "pod_namespace", "workload")
+	c.reports = c.Gauge("ha_sidecar_reports_outages", "1 while this process reports the pods that are down.")
 	c.overdue = c.Gauge("ha_sidecar_overdue_waits", "Waits of moves, holds and fences that have outlasted their deadline.", "reason")
 	c.moved = c.Gauge("ha_sidecar_moved_volumes_last_hour", "Volumes whose pods were moved within the last hour.")
 	return c
 }
 
-// countPaging counts the outages that page, by namespace and reason. It names the namespaces with the oldest outages,
-// so that a later failure does not rename an alert that fires.
+// namespaceLabels names the first namespaces that it is asked for. Asked in the order of their outages, it renames no
+// alert that fires because of a later failure.
+type namespaceLabels map[string]string
+
+func (names namespaceLabels) of(namespace string) string {
+	if len(names) < maxPagingNamespaces {
+		names[namespace] = namespace
+	}
+	return cmp.Or(names[namespace], otherNamespaces)
+}
+
+// countPaging counts the outages that page, by namespace and reason.
 func countPaging(outages []status.Outage) map[[2]string]int {
 	outages = slices.DeleteFunc(slices.Clone(outages), func(o status.Outage) bool { return !o.Pages })
 	slices.SortFunc(outages, func(a, b status.Outage) int {
@@ -51,12 +66,27 @@ func countPaging(outages []status.Outage) map[[2]string]int {
 	})
 
 	pods := map[[2]string]int{}
-	names := map[string]string{}
+	names := namespaceLabels{}
 	for _, o := range outages {
-		if len(names) < maxPagingNamespaces {
-			names[o.Namespace] = o.Namespace
+		pods[[2]string{names.of(o.Namespace), o.Reason}]++
+	}
+	return pods
+}
+
+// countTimed counts the pods that Prometheus times, by namespace and workload.
+func countTimed(timed []outage.Timed) map[[2]string]int {
+	slices.SortFunc(timed, func(a, b outage.Timed) int {
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Workload, b.Workload))
+	})
+
+	pods := map[[2]string]int{}
+	names := namespaceLabels{}
+	inNamespace := map[string]int{}
+	for _, pod := range timed {
+		inNamespace[pod.Namespace]++
+		if inNamespace[pod.Namespace] <= maxTimedWorkloads {
+			pods[[2]string{names.of(pod.Namespace), pod.Workload}]++
 		}
-		pods[[2]string{cmp.Or(names[o.Namespace], otherNamespaces), o.Reason}]++
 	}
 	return pods
 }
@@ -72,6 +102,10 @@ func (c *collector) collectDown(ch chan<- metrics.Metric, d down) {
 	for labels, n := range countPaging(d.outages) {
 		ch <- metricset.Sample(c.paging, n, labels[:]...)
 	}
+	for labels, n := range countTimed(d.timed) {
+		ch <- metricset.Sample(c.timed, n, labels[:]...)
+	}
+	ch <- metricset.Sample(c.reports, 1)
 	ch <- metricset.Sample(c.moved, c.surveyor.cfg.MovedLastHour())
 
 	waits := map[string]int{}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -39,5 +40,19 @@ func TestPagingPodsNameOnlyTheNamespacesWithTheOldestOutages(t *testing.T) {
 				slices.Reverse(outages)
 			}
 		})
+	}
+}
+
+func TestOneNamespaceCannotCrowdOutTheTimedPodsOfAnother(t *testing.T) {
+	now := time.Now()
+	timed := []outage.Timed{{Namespace: "shop", Workload: "db", Since: now}}
+	for i := range 5 * maxTimedWorkloads {
+		timed = append(timed, outage.Timed{Namespace: "flood", Workload: fmt.Sprint(i), Since: now.Add(-time.Duration(i) * time.Second)})
+	}
+
+	got := countTimed(timed)
+	oldest := [2]string{"flood", fmt.Sprint(5*maxTimedWorkloads - 1)}
+	if len(got) != maxTimedWorkloads+1 || got[[2]string{"shop", "db"}] != 1 || got[oldest] != 1 {
+		t.Errorf("the series are %v", got)
 	}
 }

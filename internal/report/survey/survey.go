@@ -46,6 +46,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -87,7 +88,7 @@ type Config struct {
 	// Caveats returns the checks of the fences, for one round of forecasts.
 	Caveats func() []move.Check
 	// Outages returns the pods that are down, and what the move of each one waits for.
-	Outages func() ([]status.Outage, map[string]status.Wait)
+	Outages func() outage.Snapshot
 	// FenceWaits returns what the fences of all nodes wait for.
 	FenceWaits func() []status.Wait
 	// MovedLastHour counts the volumes whose last move has ended within the hour.

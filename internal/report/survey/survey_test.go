@@ -54,7 +54,7 @@ func TestOnlyTheLeaderHasGaugesAndTheirLabelsAreCodes(t *testing.T) {
 		advance(retryInterval)
 		want(t, f.gauges(), strings.Clone,
 			"held_nodes 1", "moved_volumes_last_hour 0", "protected_pods failure=DeadNode 0", "protected_pods failure=LostPath 1",
-			"setup_problems code=FenceUnusable 1", "setup_problems code=InvalidAnnotation 1", "stateful_pods 3", "survey_duration_seconds 0",
+			"reports_outages 1", "setup_problems code=FenceUnusable 1", "setup_problems code=InvalidAnnotation 1", "stateful_pods 3", "survey_duration_seconds 0",
 			"unprotected_pods failure=DeadNode reason=NoFence 1", "unprotected_pods failure=DeadNode reason=OptedOut 1", "unprotected_pods failure=DeadNode reason=ScopeInvalid 1",
 			"unprotected_pods failure=LostPath reason=OptedOut 1", "unprotected_pods failure=LostPath reason=ScopeInvalid 1")
 		f.stop()

@@ -87,18 +87,25 @@ func (r *Rig) configurePrometheus(ctx context.Context) (interval time.Duration, 
 		return 0, err
 	}
 
+	config := map[string]any{
+		"global":     map[string]string{"scrape_interval": interval.String(), "evaluation_interval": interval.String()},
+		"rule_files": []string{r.path("rules.yaml")},
+		"scrape_configs": []any{map[string]any{
+			"job_name":        monitor.GetNamespace() + "/" + monitor.GetName(),
+			"file_sd_configs": []any{map[string]any{"files": []string{r.path("targets.yaml")}}},
+		}},
+	}
+	return interval, errors.Join(r.UpdatePrometheusTargets(), writeAsYAML(r.path("rules.yaml"), rules.Object["spec"]), writeAsYAML(r.path("prometheus.yaml"), config))
+}
+
+// UpdatePrometheusTargets makes Prometheus scrape the replicas that exist now.
+func (r *Rig) UpdatePrometheusTargets() error {
 	var targets []any
 	for _, pod := range r.ReplicaPods() {
 		labels := map[string]string{"namespace": pod.Namespace, "pod": pod.Name, "node": pod.Spec.NodeName}
 		targets = append(targets, map[string]any{"targets": []string{r.Endpoint(pod)}, "labels": labels})
 	}
-
-	config := map[string]any{
-		"global":         map[string]string{"scrape_interval": interval.String(), "evaluation_interval": interval.String()},
-		"rule_files":     []string{r.path("rules.yaml")},
-		"scrape_configs": []any{map[string]any{"job_name": monitor.GetNamespace() + "/" + monitor.GetName(), "static_configs": targets}},
-	}
-	return interval, errors.Join(writeAsYAML(r.path("rules.yaml"), rules.Object["spec"]), writeAsYAML(r.path("prometheus.yaml"), config))
+	return writeAsYAML(r.path("targets.yaml"), targets)
 }
 
 // namedAfterWorkload returns the object of a kind that has the name of the replicas' Deployment, or nil.

@@ -193,20 +193,19 @@ func TestPageNamesTheNamespaceAndItsCommand(t *testing.T) {
 		summary, flag  string
 	}{
 		{
-			series:  map[string]string{`ha_sidecar_paging_pods{pod_namespace="shop", reason="NoFence"}`: "2 2"},
+			series:  map[string]string{`ha_sidecar_paging_pods{pod_namespace="shop", reason="NoFence"}`: "2x6"},
 			labels:  map[string]string{"pod_namespace": "shop", "reason": "NoFence"},
 			summary: "A pod is down in namespace shop, for the reason NoFence.", flag: "-n shop",
 		},
 		{
-			series:  map[string]string{`ha_sidecar_paging_pods{pod_namespace="_other", reason="NoFence"}`: "2 2"},
+			series:  map[string]string{`ha_sidecar_paging_pods{pod_namespace="_other", reason="NoFence"}`: "2x6"},
 			labels:  map[string]string{"pod_namespace": "_other", "reason": "NoFence"},
 			summary: "A pod is down in a further namespace, for the reason NoFence.", flag: "-A",
 		},
-		// The image of an earlier release names no namespace.
 		{
-			series:  map[string]string{`ha_sidecar_pods_down{pod="a", blocked="true", reason="NoFence"}`: "2 2", `ha_sidecar_stateful_pods{pod="a"}`: "9 9"},
-			labels:  map[string]string{},
-			summary: "A pod is down, and its move is blocked.", flag: "-A",
+			series:  map[string]string{`ha_sidecar_workload_down{pod_namespace="shop", workload="1"}`: "2x6", `ha_sidecar_reports_outages{pod="a"}`: "1x6"},
+			labels:  map[string]string{"pod_namespace": "shop"},
+			summary: "A pod is down in namespace shop.", flag: "-n shop",
 		},
 	} {
 		maps.Copy(tc.labels, alerts[name].Labels)
@@ -218,7 +217,7 @@ func TestPageNamesTheNamespaceAndItsCommand(t *testing.T) {
 		}}
 
 		test := scenario{Name: tc.summary}.forPromtool(tc.series)
-		test["alert_rule_test"] = []any{map[string]any{"eval_time": "1m", "alertname": name, "exp_alerts": []any{page}}}
+		test["alert_rule_test"] = []any{map[string]any{"eval_time": "5m", "alertname": name, "exp_alerts": []any{page}}}
 		tests = append(tests, test)
 	}
 	promtool(t, map[string]any{"rules.yaml": rules, "tests.yaml": map[string]any{"rule_files": []string{"rules.yaml"}, "tests": tests}}, "test rules tests.yaml")

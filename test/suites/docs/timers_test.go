@@ -206,7 +206,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"recount":              {in("internal/report/survey/changes", "minUpdateInterval")},
 		"event repeat":         {in("internal/base/events/dedup", "RepeatAfter")},
 		"start limit":          {in(outage+"stuck", "startsWithin")},
-		"stop limit":           {in(outage+"stuck", "stopsWithin")},
+		"stop limit":           {in("internal/report/podstate/stop", "StopsWithin")},
 		"error limit":          {in(outage+"describe", "failsAfter")},
 		"page if blocked":      {in(outage+"pager", "pageIfItStaysAfter")},
 		"page":                 {in(outage+"pager", "pageAfter")},

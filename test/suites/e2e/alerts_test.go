@@ -34,6 +34,10 @@ func TestAlertsOfARealPrometheus(t *testing.T) {
 	t.Run("dead array", pageForADeadArray)
 	t.Run("drill", noPageForTheDrill)
 	t.Run("dead leader", noPageForADeadLeader)
+	t.Run("unready successor", pageForASuccessorThatIsNeverReady)
+	t.Run("stall under changing leaders", pageForAStallUnderChangingLeaders)
+	t.Run("local volume", pageForALocalVolume)
+	t.Run("many starts", noPageForManyStarts)
 }
 
 // No node is better than another, so the user must repair the storage, and must not be sent to the nodes.

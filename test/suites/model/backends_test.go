@@ -4,6 +4,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"strings"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -98,7 +99,7 @@ func driverOf(workload string) string {
 // volumeOf returns the name of a pod's PersistentVolume.
 func volumeOf(pod *v1.Pod) string {
 	if claim := pod.Spec.Volumes[0].PersistentVolumeClaim; claim != nil {
-		return claim.ClaimName
+		return strings.TrimPrefix(claim.ClaimName, claimTemplate+"-")
 	}
 	return workloadOf(pod)
 }

@@ -27,6 +27,8 @@ const (
 const (
 	// pageEndsWithin allows for the next report of a kubelet, with which a recovery shows.
 	pageEndsWithin = renewInterval
+	// prometheusLateBy is the margin that the manual states for a page that only Prometheus times.
+	prometheusLateBy = 90 * time.Second
 	// closeScrapeEvery is the interval at the start of an outage, where a short false page would hide.
 	closeScrapeEvery = 3 * time.Second
 )
@@ -65,6 +67,11 @@ type pagerJudge struct {
 	start, scrapedAt time.Time
 	// hasPaged is true once any critical alert has fired.
 	hasPaged bool
+	// leadersChange is true if no leader lasts. The rule that Prometheus times must then page by itself. Since a new leader
+	// has to believe the clocks of the nodes, any pod that is down may page.
+	leadersChange bool
+	// neverReadyAgain is a workload whose next pod starts, and is not Ready. Unlike an ownFault, that is an outage.
+	neverReadyAgain string
 	// fault describes the first mistake of the pager, or is "".
 	fault string
 }
@@ -81,6 +88,7 @@ func (j *pagerJudge) observe() (scraped bool) {
 	}
 
 	j.scrapedAt = time.Now()
+	j.w.pager.timesAlone = j.leadersChange
 	j.w.pages()
 	j.judge(j.w.pager.podsByNamespace)
 	return true
@@ -103,7 +111,9 @@ func (j *pagerJudge) notePods() {
 
 	for _, template := range j.w.allWorkloads() {
 		name := template.Name
-		if j.w.shouldRun(name) && !j.w.runsWell(name) {
+		pod := j.w.podOf(name)
+		isUnready := pod != nil && !saysReady(pod)
+		if j.w.shouldRun(name) && (!j.w.runsWell(name) || isUnready && name == j.neverReadyAgain) {
 			j.noteDown(template)
 			continue
 		}
@@ -122,7 +132,8 @@ func (j *pagerJudge) notePods() {
 		}
 
 		// A pod that runs again gets no traffic until it is Ready, which may need its peers or its kubelet.
-		if pod := j.w.podOf(name); pod != nil && !saysReady(pod) && j.w.ownFaults[name] == 0 {
+		// A new leader may not know that it was not Ready before either.
+		if isUnready && (j.w.ownFaults[name] == 0 || j.leadersChange) {
 			o.lastDown = time.Now()
 		}
 
@@ -153,7 +164,7 @@ func (j *pagerJudge) noteDown(template *v1.Pod) {
 	}
 
 	o.lastDown = now
-	if o.downSince.IsZero() || j.w.hidesFailure(name) {
+	if o.downSince.IsZero() || j.w.hidesFailure(name) || j.hasGoneWithItsOwner(template) || j.leadersChange && j.w.hidesHang(name) {
 		o.downSince = now
 	}
 
@@ -173,7 +184,8 @@ func (j *pagerJudge) noteDown(template *v1.Pod) {
 
 	announced := slices.ContainsFunc(dead, j.maintenance.covers) && !j.w.canGetSecondWriter(template)
 	o.metMaintenance = o.metMaintenance || announced
-	o.onlyMaintenance = o.onlyMaintenance && announced
+	isUnannounced := func(m *machine) bool { return !j.maintenance.covers(m) }
+	o.onlyMaintenance = o.onlyMaintenance && announced && !slices.ContainsFunc(dead, isUnannounced)
 
 	since := map[obstacle]time.Time{}
 	for _, found := range j.w.obstaclesOf(template) {
@@ -191,13 +203,23 @@ func (j *pagerJudge) noteDown(template *v1.Pod) {
 	}
 }
 
+// hasGoneWithItsOwner reports whether a pod belongs to a pod that is down, and no longer exists. The owner pages for both.
+func (j *pagerJudge) hasGoneWithItsOwner(template *v1.Pod) bool {
+	owner := template.OwnerReferences[0]
+	return owner.Kind == "Pod" && j.isDown(owner.Name) && j.w.podOf(template.Name) == nil
+}
+
 // dueRule returns the rule by which an outage must page now, or "".
-func (o *podOutage) dueRule() string {
+func (j *pagerJudge) dueRule(o *podOutage) string {
 	if o.downSince.IsZero() {
 		return ""
 	}
 
 	age := time.Since(o.downSince) - visibleWithin
+	if j.leadersChange {
+		age = time.Since(o.downSince) - prometheusLateBy
+	}
+
 	switch {
 	case o.metMaintenance && age >= maintenancePagesAfter:
 		return "maintenance"
@@ -205,6 +227,8 @@ func (o *podOutage) dueRule() string {
 		return ""
 	case age >= outagePagesAfter:
 		return "anyReason"
+	case j.leadersChange:
+		return ""
 	}
 
 	var shown []string
@@ -237,14 +261,23 @@ func (j *pagerJudge) judge(podsByNamespace map[string]int) {
 	}
 
 	j.rejectFalsePages(podsByNamespace)
-	j.requireDuePages(podsByNamespace)
+
+	switch withoutLeaderFor := time.Since(j.w.pager.reportedAt); {
+	case !j.leadersChange:
+		j.requireDuePages(podsByNamespace)
+	case withoutLeaderFor == 0, withoutLeaderFor > time.Minute: // In between, an alert keeps firing, and none can begin.
+		j.requireDuePages(j.w.pager.timedByNamespace)
+	}
 }
 
 func (j *pagerJudge) rejectFalsePages(podsByNamespace map[string]int) {
 	allowed := map[string]int{}
-	for _, o := range j.outages {
-		if o.mayPage() {
+	for name, o := range j.outages {
+		if o.mayPage() || j.leadersChange {
 			allowed[o.namespace]++
+			if _, isOfNoDriver := unmovableVolumes[name]; isOfNoDriver && j.w.sidecar { // Each installation pages for it.
+				allowed[o.namespace]++
+			}
 			o.paged = o.paged || podsByNamespace[""] > 0 || podsByNamespace[o.namespace] > 0
 		}
 	}
@@ -264,7 +297,7 @@ func (j *pagerJudge) rejectFalsePages(podsByNamespace map[string]int) {
 func (j *pagerJudge) requireDuePages(podsByNamespace map[string]int) {
 	due := map[string]int{}
 	for _, o := range j.outages {
-		if o.dueRule() != "" {
+		if j.dueRule(o) != "" {
 			due[o.namespace]++
 		}
 	}
@@ -272,7 +305,7 @@ func (j *pagerJudge) requireDuePages(podsByNamespace map[string]int) {
 	var missing []string
 	for _, name := range slices.Sorted(maps.Keys(j.outages)) {
 		o := j.outages[name]
-		rule := o.dueRule()
+		rule := j.dueRule(o)
 		if rule == "" {
 			continue
 		}

@@ -134,6 +134,11 @@ func (w *world) noteDeletion(kind interventionKind, pod *v1.Pod) {
 // checkDeletionByName runs when Kubernetes deletes the pod that has the name of meant. It can also hit a successor
 // without ha-sidecar, if a user or a kubelet has freed the name.
 func (w *world) checkDeletionByName(meant *v1.Pod) {
+	// No wait can foresee a controller that resumes just as that wait times out (ADR 42).
+	if time.Since(w.resumedAt) < gcPeriod {
+		return
+	}
+
 	if hit := w.pods[meant.Name]; hit.UID != meant.UID && w.forced.Has(meant.UID) {
 		w.violated("Kubernetes deletes the successor of pod %s on %s, because ha-sidecar freed its name too early", hit.Name, hit.Spec.NodeName)
 	}

@@ -95,6 +95,8 @@ type machine struct {
 	// reportedStorageLost is what its CSINode says.
 	reportedStorageLost bool
 
+	// clockAhead is how wrong the times are that its kubelet writes.
+	clockAhead skew
 	// filtered: a firewall drops ha-sidecar's packets to it.
 	filtered bool
 	// leftToUser: a user has switched it off or has deleted its Node, and starts it in the end.
@@ -220,7 +222,7 @@ func (w *world) renew(m *machine) {
 	if fakeapi.Get[coordinationv1.Lease](w.api, v1.NamespaceNodeLease, m.name) == nil {
 		w.api.Add(newLease(m))
 	}
-	fakeapi.Edit(w.api, v1.NamespaceNodeLease, m.name, func(lease *coordinationv1.Lease) { lease.Spec.RenewTime = new(metav1.NowMicro()) })
+	fakeapi.Edit(w.api, v1.NamespaceNodeLease, m.name, func(lease *coordinationv1.Lease) { lease.Spec.RenewTime = new(metav1.NewMicroTime(m.clockAhead.now())) })
 }
 
 func (w *world) reportStatus(m *machine) {

@@ -254,11 +254,11 @@ func (n *night) strike() {
 	n.run(2 * time.Second)
 
 	n.logf("FAULT %s", n.describe())
-	event, found := nightEvents[n.event]
-	if !found {
-		event = quietEvents[n.event]
+	for _, events := range []map[string]func(*night){nightEvents, quietEvents, restlessEvents} {
+		if event, found := events[n.event]; found {
+			n.do(func() { event(n) })
+		}
 	}
-	n.do(func() { event(n) })
 }
 
 // drawOrdinaryEvent returns a function that scrapes while a tool lets the time pass. No tool removes a member of etcd.

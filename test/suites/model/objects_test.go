@@ -109,7 +109,7 @@ func newPod(name, node, owner string) *v1.Pod {
 
 func (w *world) editNode(name string, edit func(*v1.Node)) {
 	if w.readChanges(); w.nodes[name] != nil {
-		fakeapi.Edit(w.api, "", name, edit)
+		fakeapi.Edit(w.api, "", name, w.clockAhead.forNode(edit))
 		w.readChanges()
 	}
 }
@@ -127,7 +127,7 @@ func (w *world) annotate(name, key, value string) {
 
 func (w *world) editPod(name string, edit func(*v1.Pod)) {
 	w.readChanges()
-	fakeapi.Edit(w.api, w.pods[name].Namespace, name, edit)
+	fakeapi.Edit(w.api, w.pods[name].Namespace, name, w.clockAhead.forPod(edit))
 	w.readChanges()
 }
 

@@ -181,6 +181,14 @@ func (w *world) hidesFailure(workload string) bool {
 	})
 }
 
+// hidesHang reports whether the container runtime of a workload's node hangs, and its kubelet has not reported that yet.
+// Until then, the objects only show a program that is not Ready.
+func (w *world) hidesHang(workload string) bool {
+	return slices.ContainsFunc(w.writersOf(workload), func(m *machine) bool {
+		return m.runtimeHangs() && time.Since(m.runtimeHungAt) < relistThreshold
+	})
+}
+
 // offState is how far the attempts to switch a machine off have come.
 type offState int
 

@@ -3,6 +3,8 @@ package model
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -34,10 +36,27 @@ type pager struct {
 	firing, current []string
 	// podsByNamespace has the number of pods that the alerts in current name. The key "" is for an alert without a namespace.
 	podsByNamespace map[string]int
+	// With timesAlone, alone gets the same scrapes without a leader's own page. timedByNamespace is its result.
+	timesAlone       bool
+	alone            [2]prometheusJob
+	timedByNamespace map[string]int
+	// reportedAt is the last scrape at which each installation reported the pods that are down.
+	reportedAt time.Time
 }
 
-// pages scrapes each installation, and reports whether a critical alert fires. An alert with max_over_time goes on for
-// that long after its cause has ended.
+// ownPages matches the metric by which a leader brings a page forward.
+var ownPages = regexp.MustCompile(`(?m)^ha_sidecar_paging_pods.*\n`)
+
+// addPods adds the value of each alert to its namespace.
+func addPods(byNamespace map[string]int, alerts map[string]float64) {
+	for alert, value := range alerts {
+		_, series, _ := strings.Cut(alert, "{")
+		byNamespace[labelValue(series, "pod_namespace")] += int(value)
+	}
+}
+
+// pages scrapes each installation, and reports whether a critical alert fires. An alert goes on for two minutes
+// after its cause has ended.
 func (w *world) pages() bool {
 	p, targets := &w.pager, map[*prometheusJob]*replica{}
 	w.do(func() {
@@ -50,7 +69,9 @@ func (w *world) pages() bool {
 	})
 	before := p.current
 	p.firing, p.current, p.podsByNamespace = nil, nil, map[string]int{}
-	for _, job := range []*prometheusJob{&p.cluster, &p.sidecar} {
+	p.timedByNamespace = map[string]int{}
+	allReport := true
+	for i, job := range []*prometheusJob{&p.cluster, &p.sidecar} {
 		r, installed := targets[job]
 		if !installed {
 			continue
@@ -62,25 +83,23 @@ func (w *world) pages() bool {
 			page = string(must(r.get("/metrics")))
 		}
 		firing, current := job.evaluate(criticalRules(), time.Now(), page)
-		p.firing, p.current = append(p.firing, firing...), append(p.current, current...)
-		p.countPods(job, current)
+		p.firing = append(p.firing, firing...)
+		p.current = slices.AppendSeq(p.current, maps.Keys(current))
+		addPods(p.podsByNamespace, current)
+
+		allReport = allReport && strings.Contains(page, "\nha_sidecar_reports_outages 1")
+		if p.timesAlone {
+			_, timed := p.alone[i].evaluate(criticalRules(), time.Now(), ownPages.ReplaceAllString(page, ""))
+			addPods(p.timedByNamespace, timed)
+		}
+	}
+	if allReport {
+		p.reportedAt = time.Now()
 	}
 	if slices.Sort(p.current); !slices.Equal(p.current, before) {
 		w.logf("    critical alerts %v", p.current)
 	}
 	return len(p.firing) > 0
-}
-
-// countPods adds the values that the current alerts of a job have by its last scrape alone.
-func (p *pager) countPods(job *prometheusJob, current []string) {
-	latest := job.scrapes[len(job.scrapes)-1:]
-	for _, r := range criticalRules() {
-		for series, value := range r.query(latest) {
-			if slices.Contains(current, r.name+"{"+series+"}") {
-				p.podsByNamespace[labelValue(series, "pod_namespace")] += int(value)
-			}
-		}
-	}
 }
 
 // hasCauseToPage is like pages, but leaves out the alerts whose cause has ended.

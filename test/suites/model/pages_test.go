@@ -8,6 +8,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -128,6 +129,27 @@ func TestPodThatFitsNoNodePages(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestPodWhoseClaimGetsNoVolumeIsNotToldToAddANode(t *testing.T) {
+	play(t, onlyDetach, func(w *world) {
+		w.do(func() {
+			w.api.Add(&v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
+				Namespace: namespace, Name: "logs", Annotations: map[string]string{"volume.kubernetes.io/storage-provisioner": blockDriver},
+			}})
+			w.editWorkload("db-1", func(pod *v1.Pod) {
+				logs := v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "logs"}}
+				pod.Spec.Volumes = append(pod.Spec.Volumes, v1.Volume{Name: "logs", VolumeSource: logs})
+				pod.Spec.NodeSelector = map[string]string{"has": "none"} // The model's scheduler does not look at claims.
+			})
+			w.deleteGracefully(w.pods["db-1"])
+		})
+
+		w.awaitPage(6 * time.Minute)
+		if o := w.outageOf("db-1"); !strings.Contains(o.Remedy, "kubectl describe pvc -n ns logs") || strings.Contains(o.Remedy, "node") {
+			t.Errorf("the outage is %+v", o)
+		}
+	})
 }
 
 func TestHungRuntimePagesByTheTimeOfItsPod(t *testing.T) {

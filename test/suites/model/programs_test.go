@@ -5,6 +5,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -28,7 +29,7 @@ func (w *world) giveOwnFault(workload string, f ownFault) {
 		w.editPod(pod.Name, func(pod *v1.Pod) {
 			if w.startContainers(pod); f == failsReadiness { // The pod looks as if it had never been Ready.
 				for i := range pod.Status.Conditions {
-					pod.Status.Conditions[i].LastTransitionTime = pod.CreationTimestamp
+					pod.Status.Conditions[i].LastTransitionTime = ptr.Deref(pod.Status.StartTime, pod.CreationTimestamp)
 				}
 			}
 		})

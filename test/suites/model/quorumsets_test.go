@@ -169,7 +169,7 @@ func TestMemberWaitsAlsoIfAnotherPodSharesItsClaim(t *testing.T) {
 		w.spreadRenewals()
 		w.do(func() {
 			for _, member := range []string{"db-peers-1", "db-peers-2"} {
-				exporter := newPodWithClaim(member+"-exporter", "n1", "ReplicaSet", member)
+				exporter := newPodWithClaim(member+"-exporter", "n1", "ReplicaSet", claimTemplate+"-"+member)
 				setRunning(exporter, true)
 				w.api.Add(exporter)
 				w.readChanges()

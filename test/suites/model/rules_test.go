@@ -21,11 +21,11 @@ import (
 
 const alertsFile = "deploy/kubernetes/ha-sidecar/files/alerts.yaml"
 
-// alertRule fires for each series that its query has returned for the time pending.
+// alertRule fires for each series that its query has returned for the time pending, and then goes on for keepsFiring.
 type alertRule struct {
-	name, expr string
-	query      query
-	pending    time.Duration
+	name, expr           string
+	query                query
+	pending, keepsFiring time.Duration
 }
 
 // vector has the value of each series, by its labels as /metrics prints them.
@@ -55,6 +55,7 @@ func parseCriticalRules(content []byte) (rules []alertRule, _ error) {
 			Name  string
 			Rules []struct {
 				Alert, Expr, For    string
+				KeepFiringFor       string `json:"keep_firing_for"`
 				Labels, Annotations map[string]string
 			}
 		}
@@ -72,7 +73,7 @@ func parseCriticalRules(content []byte) (rules []alertRule, _ error) {
 			if q == nil || err != nil {
 				return nil, fmt.Errorf("the model cannot evaluate the critical alert %s: %s, for %q", r.Alert, r.Expr, r.For)
 			}
-			rules = append(rules, alertRule{r.Alert, r.Expr, q, pending})
+			rules = append(rules, alertRule{r.Alert, r.Expr, q, pending, must(time.ParseDuration(cmp.Or(r.KeepFiringFor, "0s")))})
 		}
 	}
 	return rules, nil
@@ -81,11 +82,12 @@ func parseCriticalRules(content []byte) (rules []alertRule, _ error) {
 var (
 	labelPair       = regexp.MustCompile(`(\w+)(=|!=|=~|!~)"([^"]*)"`)
 	selectorShape   = regexp.MustCompile(`^(ha_sidecar_\w+)\{job="\$job"((?:, ` + labelPair.String() + `)*)\}$`)
-	comparisonShape = regexp.MustCompile(`^(.+) (==|>) (\d+)$`)
+	comparisonShape = regexp.MustCompile(`^(.+) (==|>|>=) ([\d.]+)$`)
 	absentShape     = regexp.MustCompile(`^absent\((.+)\)$`)
-	maxShape        = regexp.MustCompile(`^max(?: by \(([\w, ]+)\) )?\((.+)\)$`)
-	overTimeShape   = regexp.MustCompile(`^max_over_time\((.+)\[(\d+[smh])\]\)$`)
-	orOperator      = regexp.MustCompile(` or `)
+	groupShape      = regexp.MustCompile(`^(max|sum)(?: by \(([\w, ]+)\) )?\((.+)\)$`)
+	overTimeShape   = regexp.MustCompile(`^(max|count)_over_time\((.+)\[(\d+[smh])\](?: offset (\d+[smh]))?\)$`)
+	shareShape      = regexp.MustCompile(`^(.+) / scalar\((.+)\)$`)
+	orOperator      = regexp.MustCompile(` (or) (on \(([\w, ]*)\) )?`)
 	// filterOperator binds more tightly than orOperator.
 	filterOperator = regexp.MustCompile(` (and|unless) (on \(([\w, ]*)\) )?`)
 )
@@ -94,14 +96,10 @@ var (
 func parseQuery(expr string) query {
 	expr = strings.TrimSpace(expr)
 	if left, right, m := parseOperands(expr, orOperator); m != nil {
-		return left.or(right)
+		return left.or(right.filter(left, keyOf(m), false))
 	}
 	if left, right, m := parseOperands(expr, filterOperator); m != nil {
-		key := func(series string) string { return series }
-		if m[2] != "" {
-			key = keepLabels(m[3])
-		}
-		return left.filter(right, key, m[1] == "and")
+		return left.filter(right, keyOf(m), m[1] == "and")
 	}
 
 	if m := comparisonShape.FindStringSubmatch(expr); m != nil && parseQuery(m[1]) != nil {
@@ -110,11 +108,14 @@ func parseQuery(expr string) query {
 	if m := absentShape.FindStringSubmatch(expr); m != nil && parseQuery(m[1]) != nil {
 		return parseQuery(m[1]).absent()
 	}
-	if m := maxShape.FindStringSubmatch(expr); m != nil && parseQuery(m[2]) != nil {
-		return parseQuery(m[2]).maxBy(keepLabels(m[1]))
+	if m := shareShape.FindStringSubmatch(expr); m != nil && parseQuery(m[1]) != nil && parseQuery(m[2]) != nil {
+		return parseQuery(m[1]).divide(parseQuery(m[2]))
 	}
-	if m := overTimeShape.FindStringSubmatch(expr); m != nil && parseQuery(m[1]) != nil {
-		return parseQuery(m[1]).maxOverTime(must(time.ParseDuration(m[2])))
+	if m := groupShape.FindStringSubmatch(expr); m != nil && parseQuery(m[3]) != nil {
+		return parseQuery(m[3]).groupBy(keepLabels(m[2]), aggregations[m[1]])
+	}
+	if m := overTimeShape.FindStringSubmatch(expr); m != nil && parseQuery(m[2]) != nil {
+		return parseQuery(m[2]).overTime(must(time.ParseDuration(m[3])), must(time.ParseDuration(cmp.Or(m[4], "0s"))), aggregations[m[1]])
 	}
 	m := selectorShape.FindStringSubmatch(expr)
 	if m == nil {
@@ -142,6 +143,14 @@ func parseOperands(expr string, operator *regexp.Regexp) (left, right query, sub
 		}
 	}
 	return nil, nil, nil
+}
+
+// keyOf returns what an operator matches series by, given its submatches.
+func keyOf(operator []string) func(series string) string {
+	if operator[2] == "" {
+		return func(series string) string { return series }
+	}
+	return keepLabels(operator[3])
 }
 
 // keepLabels returns a function that reduces a series to the labels in a list such as "pod, reason".
@@ -179,8 +188,11 @@ func (q query) match(label, operator, value string) query {
 }
 
 func (q query) compare(operator string, bound float64) query {
-	if operator == ">" {
+	switch operator {
+	case ">":
 		return q.without(func(_ string, value float64) bool { return value <= bound })
+	case ">=":
+		return q.without(func(_ string, value float64) bool { return value < bound })
 	}
 	return q.without(func(_ string, value float64) bool { return value != bound })
 }
@@ -221,24 +233,44 @@ func (q query) absent() query {
 	}
 }
 
-// maxBy relies on values that are not negative, as maxOverTime does.
-func (q query) maxBy(key func(series string) string) query {
+func (q query) divide(scalar query) query {
 	return func(all []scraped) vector {
-		v := vector{}
+		v, divisor := vector{}, scalar(all)[""]
 		for series, value := range q(all) {
-			group := key(series)
-			v[group] = max(v[group], value)
+			v[series] = value / divisor
 		}
 		return v
 	}
 }
 
-func (q query) maxOverTime(window time.Duration) query {
+// aggregation adds a value to a result that begins as 0. It relies on values that are not negative.
+type aggregation func(result, value float64) float64
+
+var aggregations = map[string]aggregation{
+	"max":   func(result, value float64) float64 { return max(result, value) },
+	"sum":   func(result, value float64) float64 { return result + value },
+	"count": func(result, _ float64) float64 { return result + 1 },
+}
+
+func (q query) groupBy(key func(series string) string, add aggregation) query {
 	return func(all []scraped) vector {
-		v, start := vector{}, all[len(all)-1].at.Add(-window)
-		for n := len(all); n > 0 && all[n-1].at.After(start); n-- {
+		v := vector{}
+		for series, value := range q(all) {
+			v[key(series)] = add(v[key(series)], value)
+		}
+		return v
+	}
+}
+
+func (q query) overTime(window, offset time.Duration, add aggregation) query {
+	return func(all []scraped) vector {
+		v, end := vector{}, all[len(all)-1].at.Add(-offset)
+		for n := len(all); n > 0 && all[n-1].at.After(end.Add(-window)); n-- {
+			if all[n-1].at.After(end) {
+				continue
+			}
 			for series, value := range q(all[:n]) {
-				v[series] = max(v[series], value)
+				v[series] = add(v[series], value)
 			}
 		}
 		return v
@@ -248,31 +280,43 @@ func (q query) maxOverTime(window time.Duration) query {
 // prometheusJob evaluates rules for one installation. A condition that holds at two scrapes has held between them.
 type prometheusJob struct {
 	scrapes []scraped
-	// activeAt is when the condition of each alert began to hold.
-	activeAt map[string]time.Time
+	// activeAt is when the condition of each alert began to hold, and firesUntil the end of its keep_firing_for.
+	activeAt, firesUntil map[string]time.Time
 }
 
 // evaluate adds a page of metrics, and returns the alerts that fire. Those in current have just begun, or have their
-// cause on this page. The others fire only until max_over_time has forgotten their cause.
-func (j *prometheusJob) evaluate(rules []alertRule, now time.Time, page string) (firing, current []string) {
-	latest, activeAt := scraped{now, readMetrics(rules, page)}, map[string]time.Time{}
+// cause on this page; it has their values. The others fire only to bridge a change of leader.
+func (j *prometheusJob) evaluate(rules []alertRule, now time.Time, page string) (firing []string, current map[string]float64) {
+	latest := scraped{now, readMetrics(rules, page)}
 	j.scrapes = append(j.scrapes, latest)
+
+	activeAt, firesUntil := map[string]time.Time{}, map[string]time.Time{}
+	for alert, until := range j.firesUntil {
+		if now.Before(until) {
+			firesUntil[alert] = until
+		}
+	}
+
+	current = map[string]float64{}
 	for _, r := range rules {
-		for series := range r.query(j.scrapes) {
+		for series, value := range r.query(j.scrapes) {
 			alert := r.name + "{" + series + "}"
 			activeAt[alert] = cmp.Or(j.activeAt[alert], now)
 			firesAt := activeAt[alert].Add(r.pending)
 			if now.Before(firesAt) {
 				continue
 			}
-			firing = append(firing, alert)
-			if _, caused := r.query([]scraped{latest})[series]; caused || j.scrapes[len(j.scrapes)-2].at.Before(firesAt) {
-				current = append(current, alert)
+
+			firesUntil[alert] = now.Add(r.keepsFiring)
+			_, caused := r.query([]scraped{latest})[series]
+			if caused || r.keepsFiring > 0 || j.scrapes[len(j.scrapes)-2].at.Before(firesAt) {
+				current[alert] = value
 			}
 		}
 	}
-	j.activeAt = activeAt
-	return firing, current
+
+	j.activeAt, j.firesUntil = activeAt, firesUntil
+	return slices.Sorted(maps.Keys(firesUntil)), current
 }
 
 // readMetrics returns the metrics of a page that the rules use.
@@ -306,7 +350,10 @@ func TestModelEvaluatesCriticalRules(t *testing.T) {
 		{`max by (r) (max_over_time(ha_sidecar_a{job="$job", r=~"x.*"}[2m])) > 0`, "3m", "10100", "...F."},
 		{`ha_sidecar_a{job="$job", r!~"xy|z"} > 0`, "", "11", ".."},
 		{`max by (pod) (ha_sidecar_a{job="$job"} == 0 and ha_sidecar_b{job="$job"} == 1)`, "", "10", ".F"},
-		{`sum(ha_sidecar_a{job="$job"}) > 0`, "", "", ""},
+		{`min(ha_sidecar_a{job="$job"}) > 0`, "", "", ""},
+		{`max_over_time(ha_sidecar_a{job="$job"}[2m] offset 2m) > 0`, "", "10000", "..FF."},
+		{`sum(count_over_time(ha_sidecar_a{job="$job"} > 0[3m])) / scalar(sum(count_over_time(ha_sidecar_b{job="$job"}[3m]))) >= 0.6`, "", "00110", "...FF"},
+		{`ha_sidecar_a{job="$job"} > 0 or on () max(ha_sidecar_b{job="$job"})`, "", "01", "FF"},
 		{`ha_sidecar_a{job="$job"} == 1 or ha_sidecar_a{job="$job"} == 2`, "", "0123", ".FF."},
 		{`ha_sidecar_b{job="$job"} unless ha_sidecar_a{job="$job"} > 0`, "", "01", "F."},
 		{`ha_sidecar_a{job="$job"} > 0 and max(ha_sidecar_b{job="$job"})`, "", "01", ".."},
@@ -326,20 +373,6 @@ func TestModelEvaluatesCriticalRules(t *testing.T) {
 		}
 		if string(got) != tc.want || (err != nil) != (tc.want == "") {
 			t.Errorf("%s fires as %q with the error %v, want %q", tc.expr, got, err, tc.want)
-		}
-	}
-}
-
-func TestOnlyAnEarlierImagePagesForABlockedPod(t *testing.T) {
-	const (
-		beforeSurvey = "ha_sidecar_acting 1\nha_sidecar_pods_down{blocked=\"true\",reason=\"NoFence\"} 1\n"
-		earlier      = beforeSurvey + "ha_sidecar_stateful_pods 1\n"
-		current      = earlier + "ha_sidecar_protected_pods{failure=\"DeadNode\"} 0\n"
-	)
-	for page, want := range map[string][]string{beforeSurvey: nil, earlier: {"HASidecarPodDown{}"}, current: nil} {
-		var job prometheusJob
-		if firing, _ := job.evaluate(criticalRules(), time.Unix(0, 0), page); !slices.Equal(firing, want) {
-			t.Errorf("%v fire, want %v, for the metrics\n%s", firing, want, page)
 		}
 	}
 }

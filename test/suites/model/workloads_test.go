@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -84,12 +85,15 @@ func (w *world) addWorkload(name, node, driver string) {
 	w.addStatefulSet(name, driver, newPodWithClaim(name, node, "StatefulSet", name))
 }
 
+// claimTemplate is the name of the volumeClaimTemplate of each StatefulSet.
+const claimTemplate = "data"
+
 // addReplicas adds a StatefulSet with a pod on each of the nodes. Its name must begin with "db-".
 func (w *world) addReplicas(set string, nodes ...string) {
 	var pods []*v1.Pod
 	for ordinal, node := range nodes {
 		name := fmt.Sprint(set, "-", ordinal)
-		pods = append(pods, newPodWithClaim(name, node, "StatefulSet", name))
+		pods = append(pods, newPodWithClaim(name, node, "StatefulSet", claimTemplate+"-"+name))
 	}
 	w.addStatefulSet(set, blockDriver, pods...)
 }
@@ -98,7 +102,10 @@ func (w *world) addStatefulSet(name, driver string, pods ...*v1.Pod) {
 	uid := types.UID("owner-" + name)
 	w.api.Add(&appsv1.StatefulSet{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.workloadNamespace, Name: name, UID: uid},
-		Spec:       appsv1.StatefulSetSpec{Replicas: new(int32(len(pods))), PodManagementPolicy: appsv1.OrderedReadyPodManagement},
+		Spec: appsv1.StatefulSetSpec{
+			Replicas: new(int32(len(pods))), PodManagementPolicy: appsv1.OrderedReadyPodManagement,
+			VolumeClaimTemplates: []v1.PersistentVolumeClaim{{ObjectMeta: metav1.ObjectMeta{Name: claimTemplate}}},
+		},
 	})
 	for _, pod := range pods {
 		pod.Namespace = w.workloadNamespace
@@ -106,7 +113,11 @@ func (w *world) addStatefulSet(name, driver string, pods ...*v1.Pod) {
 		w.workloads = append(w.workloads, pod.DeepCopy())
 		w.api.Add(pod)
 		if !hasEphemeralVolume(pod) {
-			w.addClaim(pod.Name, driver, v1.ReadWriteOnce)
+			claim := pod.Name
+			if fromTemplate := claimTemplate + "-" + pod.Name; kube.ClaimNames(pod)["data"] == fromTemplate {
+				claim = fromTemplate
+			}
+			w.addBoundClaim(metav1.ObjectMeta{Namespace: pod.Namespace, Name: claim, UID: types.UID("claim-" + claim)}, pod.Name, driver, v1.ReadWriteOnce)
 		}
 	}
 }

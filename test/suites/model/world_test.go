@@ -181,6 +181,8 @@ type world struct {
 	servedAt map[member]time.Time
 	// stalled stops the removal of pods by kube-controller-manager, and detachStalled its detaching.
 	stalled, detachStalled bool
+	// resumedAt is when stalled last ended in a random history.
+	resumedAt time.Time
 	// evictor is the client of taint eviction, and collector that of the garbage collector.
 	evictor, collector limitedClient
 	// toleratedAt is when each pod last tolerated its failed node without a time limit.
@@ -216,6 +218,8 @@ type world struct {
 	deployments []*v1.Pod
 	operator    string
 	steps       int
+	// clockAhead is that of the kubelet which is taking its step, and otherwise 0.
+	clockAhead skew
 
 	// calls has the calls of agents, such as "off n0", and events those of all controllers.
 	calls, events []string
@@ -356,9 +360,13 @@ func (w *world) step() {
 	for _, m := range w.machines {
 		w.checkFencedMounts(m)
 		w.applyStorageOutage(m)
+
+		w.clockAhead = m.clockAhead
 		w.advanceMounts(m)
 		w.runShutdown(m)
 		w.runKubelet(m)
+		w.clockAhead = 0
+
 		w.runMonitors(m)
 		w.runUser(m)
 		w.noteWhatWorks(m)

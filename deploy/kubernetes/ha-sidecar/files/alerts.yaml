@@ -1,7 +1,7 @@
 # The chart replaces $job, and gives each alert a runbook_url and the labels namespace, job and driver.
 #
-# Most gauges exist only on the leader, and a new leader needs time to fill them. max_over_time bridges that gap,
-# so that a change of leader neither resolves an alert nor starts its "for" again.
+# Most gauges exist only on the leader, and a new leader needs time to fill them. max_over_time or keep_firing_for
+# bridges that gap, so that a change of leader neither resolves an alert nor starts its "for" again.
 #
 # An alert is critical if a person must look now. HASidecarPodDown pages for an outage, so its causes are warnings.
 # None has the severity info, which kube-prometheus-stack suppresses unless a more severe alert fires too.
@@ -76,27 +76,27 @@ groups:
       # ha-sidecar counts a pod that is down as paging after 90 s if it will not move the pod as things stand, and after
       # 5 minutes whatever the reason. Announced maintenance makes both 10 minutes. The outage may still end by itself.
       #
-      # The part after "or" is for the image of an earlier release, which has no ha_sidecar_paging_pods. A current image
-      # also lacks that gauge while no pod pages, so we recognize an earlier one by a survey that has counted the
-      # stateful pods but not the protected ones. Its alert has neither a pod_namespace nor a reason.
+      # The first line is a leader's own page. The rest is the rule of 5 minutes, which Prometheus times, so that it outlasts
+      # every leader: a workload is down now, was down 5 minutes ago, and has been in nine of ten scrapes since.
       - alert: HASidecarPodDown
         expr: |-
-          max by (pod_namespace, reason) (max_over_time(ha_sidecar_paging_pods{job="$job"}[2m])) > 0
-          or max(
-            max_over_time(ha_sidecar_pods_down{job="$job", blocked="true"}[2m])
-            and on (pod) max_over_time(ha_sidecar_stateful_pods{job="$job"}[2m])
-            unless on (pod) max_over_time(ha_sidecar_protected_pods{job="$job"}[2m])
-          ) > 0
+          max by (pod_namespace, reason) (ha_sidecar_paging_pods{job="$job"}) > 0
+          or on (pod_namespace) sum by (pod_namespace) (
+            max by (pod_namespace, workload) (ha_sidecar_workload_down{job="$job"})
+            and on (workload) max_over_time(ha_sidecar_workload_down{job="$job"}[2m] offset 5m)
+            and on (workload) sum by (workload) (count_over_time(ha_sidecar_workload_down{job="$job"}[5m]))
+              / scalar(sum(count_over_time(ha_sidecar_reports_outages{job="$job"}[5m]))) >= 0.9
+          )
+        keep_firing_for: 2m
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ if not $labels.pod_namespace }}A pod is down, and its move is blocked.{{ else -}}
-            A pod is down in {{ if eq $labels.pod_namespace "_other" }}a further namespace{{ else }}namespace {{ $labels.pod_namespace }}{{ end }},
-            for the reason {{ $labels.reason }}.{{ end }}
+            A pod is down in {{ if eq $labels.pod_namespace "_other" }}a further namespace{{ else }}namespace {{ $labels.pod_namespace }}{{ end }}
+            {{- if $labels.reason }}, for the reason {{ $labels.reason }}{{ end }}.
           description: >-
             Pods that are down: {{ $value }}. Either ha-sidecar will not move them as things stand, or they have been down
             for at least 5 minutes. To see each with its cause and what to do, run:
-            kubectl ha-sidecar status {{ if eq $labels.pod_namespace "" "_other" }}-A{{ else }}-n {{ $labels.pod_namespace }}{{ end }}
+            kubectl ha-sidecar status {{ if eq $labels.pod_namespace "_other" }}-A{{ else }}-n {{ $labels.pod_namespace }}{{ end }}
       - alert: HASidecarPodMoved
         expr: max(max_over_time(ha_sidecar_moved_volumes_last_hour{job="$job"}[2m])) > 0
         labels: {severity: warning}

@@ -131,6 +131,32 @@
         5m: ['HASidecarPodDown{pod_namespace="shop", reason="NoFence"}']
         9m: ['HASidecarPodDown{pod_namespace="shop", reason="NoFence"}', 'HASidecarPodDown{pod_namespace="mail", reason="NoFence"}']
         20m: []
+    - name: a workload is down for 5 minutes under three leaders
+      series:
+        ha_sidecar_reports_outages{pod="a"}: 1x11 stale
+        ha_sidecar_workload_down{pod="a", pod_namespace="shop", workload="1"}: _x10 1 1 stale
+        ha_sidecar_reports_outages{pod="b"}: _x13 1 stale
+        ha_sidecar_workload_down{pod="b", pod_namespace="shop", workload="1"}: _x13 1 stale
+        ha_sidecar_reports_outages{pod="c"}: _x14 1x2 stale _ 1x20
+        ha_sidecar_workload_down{pod="c", pod_namespace="shop", workload="1"}: _x14 1x2 stale _ 1x2 stale
+      firing:
+        14m: []
+        15m: ['HASidecarPodDown{pod_namespace="shop"}']
+        18m: ['HASidecarPodDown{pod_namespace="shop"}']
+        21m: ['HASidecarPodDown{pod_namespace="shop"}']
+        25m: []
+    - name: a leader's own page is not repeated after 5 minutes
+      series:
+        ha_sidecar_reports_outages{pod="a"}: 1x20
+        ha_sidecar_workload_down{pod="a", pod_namespace="shop", workload="1"}: 1x20
+        ha_sidecar_paging_pods{pod="a", pod_namespace="shop", reason="NoFence"}: _x2 1x18
+      firing: {10m: ['HASidecarPodDown{pod_namespace="shop", reason="NoFence"}']}
+    - name: short outages do not add up
+      series:
+        ha_sidecar_reports_outages{pod="a"}: 1x20
+        ha_sidecar_workload_down{pod="a", pod_namespace="shop", workload="1"}: 1x3 stale 1x3 stale
+        ha_sidecar_workload_down{pod="a", pod_namespace="shop", workload="2"}: _x3 1x3 stale
+      firing: {4m: [], 5m: [], 6m: [], 7m: [], 8m: [], 9m: []}
     - name: a new pod cannot start, although nothing has failed
       series:
         ha_sidecar_pods_down{pod="a", blocked="true", reason="CannotStart"}: _x3 1x60
@@ -233,54 +259,6 @@
         ha_sidecar_power_config_invalid{pod="a"}: 1x40
         ha_sidecar_setup_problems{pod="a", code="UnknownDriver"}: 1x40
       firing: {25m: [], 35m: ['HASidecarSetupProblem{code="PowerConfigInvalid"}', 'HASidecarSetupProblem{code="UnknownDriver"}']}
-
-# An earlier image exports ha_sidecar_stateful_pods without ha_sidecar_protected_pods, and no ha_sidecar_paging_pods.
-# Every image exports ha_sidecar_pods_down before its first survey, and the stateful pods only after it.
-- name: images of two releases
-  cluster: true
-  series:
-    ha_sidecar_acting{pod="any"}: 1x20
-    # Another release has a current image.
-    ha_sidecar_stateful_pods{job="csi-example/other", pod="old"}: 9x20
-    ha_sidecar_protected_pods{job="csi-example/other", pod="old", failure="DeadNode"}: 9x20
-  scenarios:
-    - name: an earlier image pages once a move is blocked
-      series:
-        ha_sidecar_stateful_pods{pod="old"}: 9x20
-        ha_sidecar_pods_down{pod="old", blocked="false", reason="Fencing"}: 1x3 stale
-        ha_sidecar_pods_down{pod="old", blocked="true", reason="PowerOff"}: _x4 1x5 stale
-      firing: {3m: [], 4m: [HASidecarPodDown], 9m: [HASidecarPodDown], 13m: []}
-    - name: the page of an earlier image outlasts its leader
-      series:
-        ha_sidecar_stateful_pods{pod="old"}: 9x4 stale
-        ha_sidecar_pods_down{pod="old", blocked="true", reason="NoFence"}: 1x4 stale
-        ha_sidecar_stateful_pods{pod="old2"}: _x6 9x9
-        ha_sidecar_pods_down{pod="old2", blocked="true", reason="NoFence"}: _x5 1x10
-      firing: {4m: [HASidecarPodDown], 5m: [HASidecarPodDown], 6m: [HASidecarPodDown], 9m: [HASidecarPodDown]}
-    - name: a current image does not page for a blocked pod, even while its next leader has no survey
-      series:
-        ha_sidecar_stateful_pods{pod="new"}: 9x4 stale
-        ha_sidecar_protected_pods{pod="new", failure="DeadNode"}: 0x4 stale
-        ha_sidecar_pods_down{pod="new", blocked="true", reason="Maintenance"}: 1x4 stale
-        ha_sidecar_stateful_pods{pod="new2"}: _x9 9x9
-        ha_sidecar_protected_pods{pod="new2", failure="DeadNode"}: _x9 0x9
-        ha_sidecar_pods_down{pod="new2", blocked="true", reason="Maintenance"}: _x5 1x13
-      firing: {0m: [], 4m: [], 5m: [], 6m: [], 7m: [], 8m: [], 9m: [], 12m: []}
-    - name: after an upgrade, the current image is not taken for the earlier one
-      series:
-        ha_sidecar_stateful_pods{pod="old"}: 9x4 stale
-        ha_sidecar_stateful_pods{pod="new"}: _x7 9x9
-        ha_sidecar_protected_pods{pod="new", failure="DeadNode"}: _x7 0x9
-        ha_sidecar_pods_down{pod="new", blocked="true", reason="NoFence"}: _x5 1x11
-        ha_sidecar_paging_pods{pod="new", pod_namespace="shop", reason="NoFence"}: _x8 1x8
-      firing: {5m: [], 6m: [], 7m: [], 8m: ['HASidecarPodDown{pod_namespace="shop", reason="NoFence"}']}
-    - name: after a rollback, the earlier image pages at once
-      series:
-        ha_sidecar_stateful_pods{pod="new"}: 9x4 stale
-        ha_sidecar_protected_pods{pod="new", failure="DeadNode"}: 9x4 stale
-        ha_sidecar_stateful_pods{pod="old"}: _x5 9x9
-        ha_sidecar_pods_down{pod="old", blocked="true", reason="NoFence"}: _x5 1x9
-      firing: {4m: [], 5m: [HASidecarPodDown]}
 
 - name: one provisioner per node
   values: [provisioner.nodeDeployment.enabled=true]

@@ -1,4 +1,4 @@
-package outage
+package podstate
 
 import (
 	"testing"
@@ -66,7 +66,7 @@ func TestSinceWhenAPodWithItsSandboxWaitsForItsNode(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if got := waitingSince(pod); !got.Equal(c.want) {
+		if got := WaitingSince(pod); !got.Equal(c.want) {
 			t.Errorf("%s: it waits since %v, want %v", name, got, c.want)
 		}
 	}

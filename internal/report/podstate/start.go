@@ -1,4 +1,6 @@
-package outage
+// Package podstate reads from one pod who owns it, how far it has come in starting or stopping, and since when. It knows
+// no other object, and has no clock.
+package podstate
 
 import (
 	"cmp"
@@ -14,17 +16,20 @@ import (
 // reasonStartError is the reason with which a container ends if the runtime could not start its program.
 const reasonStartError = "StartError"
 
-// waitingSince returns since when a pod has waited for a node, a mount, its sandbox or the start of a container. It is
+// WaitingSince returns since when a pod has waited for a node, a mount, its sandbox or the start of a container. It is
 // zero once the node has done its part. What fails after that is the pod's own spec or program.
-func waitingSince(pod *v1.Pod) time.Time {
+func WaitingSince(pod *v1.Pod) time.Time {
 	sandbox := kube.ConditionOf(pod, v1.PodReadyToStartContainers)
-	since := move.Latest(pod.CreationTimestamp.Time, kube.ConditionOf(pod, v1.PodScheduled).LastTransitionTime.Time, sandbox.LastTransitionTime.Time)
+	since := move.Latest(pod.CreationTimestamp.Time, kube.ConditionOf(pod, v1.PodScheduled).LastTransitionTime.Time)
+	if pod.Status.Phase == v1.PodPending && sandbox.Status != v1.ConditionTrue {
+		return since // by the clocks of the control plane
+	}
 
-	unreported := sandbox.Status == "" && pod.Status.Phase == v1.PodPending
-	if sandbox.Status == v1.ConditionFalse || unreported {
+	since = move.Latest(since, sandbox.LastTransitionTime.Time)
+	if sandbox.Status == v1.ConditionFalse {
 		return since
 	}
-	if nextContainer(pod) == nil || hasSpecError(pod) {
+	if nextContainer(pod) == nil || HasSpecError(pod) {
 		return time.Time{}
 	}
 
@@ -71,9 +76,4 @@ func isUnstarted(container *v1.ContainerStatus) bool {
 
 func lastEndOf(container *v1.ContainerStatus) *v1.ContainerStateTerminated {
 	return cmp.Or(container.State.Terminated, container.LastTerminationState.Terminated)
-}
-
-// hasUnreadyInitContainer reports whether an init container has not completed or, as a sidecar, is not ready.
-func hasUnreadyInitContainer(pod *v1.Pod) bool {
-	return slices.ContainsFunc(pod.Status.InitContainerStatuses, func(s v1.ContainerStatus) bool { return !s.Ready })
 }

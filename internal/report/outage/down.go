@@ -7,11 +7,13 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -25,60 +27,26 @@ const (
 	hangShowsWithin = 5 * time.Minute
 )
 
-// find returns the pods that are down now, by namespace and name. It changes nothing that the next check reads.
-func (t *Tracker) find() map[string]outage {
-	last := *t.last.Load()
-	evidence := t.cfg.Health.Evidence()
+// findDown returns the pods that are down, by namespace and name. It reads the objects, and what the health monitor and
+// the movers have read from them, but nothing that this Tracker has seen before. So each leader finds the same pods.
+func (t *Tracker) findDown(evidence volume.NodeEvidence) map[string]outage {
 	hit, waiting := t.onFailedNodes()
-	afterFailure, stillStuck := t.remembered(last, waiting)
+	confirmed := t.confirmations()
 
 	// If several candidates name the same pod, the first one explains its outage.
 	candidates := slices.Concat(
-		hit, t.onFailedVolumes(), afterFailure, t.sinceLastCheck(t.ofOpenRecords()), t.sinceLastCheck(t.goneWithOwners(last)),
-		waiting, t.sinceLastCheck(t.waitingForMoves()), stillStuck, t.stuck(),
+		hit, t.onFailedVolumes(), t.ofOpenRecords(), waiting, t.waitingForMoves(), t.notReadySinceReturn(),
+		t.missingReplicas(), t.missingOrdinals(), t.stuck(),
 	)
-
-	earlierOf := t.bySuccessor(last, slices.Concat(afterFailure, stillStuck))
-	inMaintenance := nodesInMaintenance(last)
-	confirmed := t.confirmations()
 
 	found := map[string]outage{}
 	for _, candidate := range candidates {
 		o, down := t.follow(candidate, evidence)
-		name := move.PodName(o.pod)
-		if _, known := found[name]; known || !down {
-			continue
+		if _, known := found[move.PodName(o.pod)]; down && !known && t.isListed(o) {
+			o.since = move.Earlier(o.since, t.cfg.Clock.Now()) // A kubelet's clock may be ahead.
+			o.confirmed = confirmed[o.node]
+			found[move.PodName(o.pod)] = o
 		}
-
-		earlier := earlierOf[name]
-		if !t.isListed(o) && !t.hasLostItsVolumes(o, earlier) {
-			continue
-		}
-
-		if o.kind != status.Stuck {
-			earlier = earlier.beforeFailure(t.cfg.Clock.Now())
-		}
-
-		joinsMaintenance := o.kind == status.DeadNode && earlier.pod == nil && inMaintenance.Has(o.node)
-		o.announced = joinsMaintenance || t.isAnnounced(o, earlier, evidence)
-
-		// A new pod is down for longer than it exists only if it succeeds one that was. A new leader has to assume that.
-		if !t.checkedAt.Load().IsZero() {
-			o.since = move.Latest(o.since, o.pod.CreationTimestamp.Time)
-		}
-
-		o.continueFrom(earlier, t.cfg.Clock.Now())
-		o.owned = t.ownedPods(o, earlier)
-		o.confirmed = cmp.Or(o.confirmed, confirmed[o.node])
-		o.workloadAtFault = t.isWorkloadAtFault(o)
-
-		// The time in which the workload was at fault does not count towards a page. A new leader only assumes that fault
-		// until it has read the events, and that must not restart the time.
-		hasEvidence := o.workloadAtFault && !t.missingObjects.Load().readAt.IsZero()
-		if hasEvidence && o.kind == status.Stuck {
-			o.waivedUntil = t.cfg.Clock.Now()
-		}
-		found[name] = o
 	}
 	return found
 }
@@ -94,11 +62,10 @@ func (t *Tracker) confirmations() map[string]time.Time {
 	return byNode
 }
 
-// onFailedNodes returns the pods on failed nodes, and those that wait for a volume of such a node or have
-// not recovered from its absence.
+// onFailedNodes returns the pods on failed nodes, and those that wait for a volume of such a node.
 func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
-	waiting = t.notReadySinceReturn()
-	for name := range t.troubledNodes() {
+	pinned := t.findPinnedPods()
+	for name := range t.troubledNodes().Union(sets.KeySet(pinned)) {
 		state, heartbeat := t.stateOf(name)
 		if state.Phase() == nodestate.Up {
 			continue
@@ -110,7 +77,9 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 			f.since = cmp.Or(heartbeat, state.Since)
 			f.detail = "node " + name + " does not respond"
 		}
-		f.since = move.Earlier(f.since, t.cfg.Clock.Now())
+		if state.Unknown() { // The Lease has the time of the node's own clock.
+			f.since = move.Earlier(f.since, state.Since)
+		}
 
 		for _, pod := range t.podsOn(name) {
 			switch {
@@ -119,11 +88,16 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 				o.relapsed = true // Such a node is Ready again whenever a call to its runtime has timed out.
 				hit = append(hit, o)
 			case silent, !move.IsReady(pod):
-				hit = append(hit, f.hit(pod))
+				o := f.hit(pod)
+				o.showsLate = silent
+				hit = append(hit, o)
 			}
 		}
 
 		waiting = append(waiting, t.waitingForVolumes(f)...)
+		for _, pod := range pinned[name] {
+			waiting = append(waiting, outage{failure: f, pod: pod, isSuccessor: true})
+		}
 	}
 
 	// A successor may itself be on a failed node. That explains it better than the failure of its predecessor.
@@ -133,29 +107,28 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 	return append(active, ended...), waiting
 }
 
-// notReadySinceReturn returns the pods that have not become Ready again since their node came back. It reads only the
-// objects, because a new leader has no memory of the failure.
+// notReadySinceReturn returns the pods that have not become Ready again since their node came back.
 func (t *Tracker) notReadySinceReturn() (waiting []outage) {
 	for _, pod := range t.unreadyPods(troubled) {
-		since := move.ReadyChangedAt(pod)
-		failsProbes := move.FailsProbes(pod) || hasUnreadyInitContainer(pod)
-		failsByItself := failsProbes && !move.WaitsForMounts(pod)
-		if wasNeverReady(pod) || failsByItself || hasClosedGate(pod) {
+		state, _ := t.stateOf(pod.Spec.NodeName)
+		if state.Phase() != nodestate.Up || podstate.WasNeverReady(pod) || podstate.HasClosedGate(pod) {
 			continue
 		}
 
-		if state, _ := t.stateOf(pod.Spec.NodeName); state.Phase() == nodestate.Up && since.Before(state.Since) {
-			waiting = append(waiting, outage{failure: failure{node: pod.Spec.NodeName, kind: status.DeadNode, since: since, before: status.PodReady}, pod: pod, stayed: true})
+		// A kubelet writes the times of its node and of its containers, so they can be compared whatever its clock says.
+		f := failure{node: pod.Spec.NodeName, kind: status.DeadNode, since: move.ReadyChangedAt(pod), before: status.PodReady}
+		switch containers := kube.ConditionOf(pod, v1.ContainersReady); {
+		case containers.Status != v1.ConditionFalse: // Only the node controller has marked it.
+		case containers.LastTransitionTime.Sub(state.Since) >= podstate.FirstReportWithin:
+			continue // Its program has failed later.
+		case move.WaitsForMounts(pod) && !f.since.Before(state.Since):
+			continue // It is found as a start that takes long.
+		case state.Since.Sub(containers.LastTransitionTime.Time) > noticedWithin && !podstate.WasReadyUntilStopped(pod):
+			f.before = status.PodStarted
 		}
+		waiting = append(waiting, outage{failure: f, pod: pod, stayed: true})
 	}
 	return waiting
-}
-
-// hasClosedGate reports whether a readiness gate keeps a pod from being Ready.
-func hasClosedGate(pod *v1.Pod) bool {
-	return slices.ContainsFunc(pod.Spec.ReadinessGates, func(gate v1.PodReadinessGate) bool {
-		return kube.ConditionOf(pod, gate.ConditionType).Status != v1.ConditionTrue
-	})
 }
 
 // stateOf returns the state of a node, and the time of its last heartbeat.
@@ -276,9 +249,9 @@ func reportsLostVolume(pod *v1.Pod) bool {
 
 // hasLostItsVolumes reports whether the pod of a known outage has been replaced, and has no PersistentVolume yet that
 // would name its driver. That happens with an ephemeral volume, which is deleted with its pod.
-func (t *Tracker) hasLostItsVolumes(o, earlier outage) bool {
+func (t *Tracker) hasLostItsVolumes(o outage) bool {
 	isReplaced := o.gone || o.isSuccessor
-	return earlier.pod != nil && isReplaced && hasEphemeralVolume(o.pod) && len(t.reader.VolumesOf(o.pod)) == 0
+	return isReplaced && hasEphemeralVolume(o.pod) && len(t.reader.VolumesOf(o.pod)) == 0
 }
 
 // isListed reports whether this installation reports the outage. That includes the pods on a dead node which no
@@ -306,7 +279,7 @@ func (t *Tracker) owningPod(pod *v1.Pod) *v1.Pod {
 	if !move.IsOwnedBy(pod, "Pod") {
 		return nil
 	}
-	owner, _ := t.pods.Pods(pod.Namespace).Get(ownerOf(pod).Name) // nil if it is missing
+	owner, _ := t.pods.Pods(pod.Namespace).Get(podstate.OwnerOf(pod).Name) // nil if it is missing
 	return owner
 }
 

@@ -1,0 +1,91 @@
+package outage
+
+import (
+	"maps"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// missingOrdinals returns the pods that a StatefulSet has had, still wants, and lacks.
+func (t *Tracker) missingOrdinals() (missing []outage) {
+	for _, set := range t.incompleteSets(troubled) {
+		for _, pod := range t.reader.MissingMembers(set) {
+			o := t.ofMissingPod(pod)
+			if lower, err := t.pods.Pods(pod.Namespace).Get(t.LowerOrdinalDown(pod)); err == nil {
+				// A set that starts one pod after another makes progress, however long its last pod waits.
+				if t.cfg.Clock.Since(lower.CreationTimestamp.Time) < startsWithin {
+					continue
+				}
+				o.since = move.Earlier(o.since, move.ReadyChangedAt(lower))
+			}
+			missing = append(missing, o)
+		}
+	}
+	return missing
+}
+
+// missingReplicas returns a pod for each ReplicaSet that wants one, and whose claim no pod has.
+func (t *Tracker) missingReplicas() (missing []outage) {
+	for _, set := range t.emptyReplicaSets(troubled) {
+		name := types.NamespacedName{Namespace: set.Namespace, Name: set.Name}
+		pod := move.Placeholder(name, set.Spec.Template, metav1.NewControllerRef(set, appsv1.SchemeGroupVersion.WithKind("ReplicaSet")))
+		mayRun := func(user *v1.Pod) bool { return !kube.Finished(user) }
+		if claim := t.lastingClaimOf(pod); claim != nil && !slices.ContainsFunc(t.podsOfClaim(claim.Namespace+"/"+claim.Name), mayRun) {
+			missing = append(missing, t.ofMissingPod(pod))
+		}
+	}
+	return missing
+}
+
+func (t *Tracker) ofMissingPod(placeholder *v1.Pod) outage {
+	return outage{failure: failure{kind: status.Stuck, since: t.cfg.Clock.Now(), before: status.PodStarted}, pod: placeholder, gone: true}
+}
+
+// dropPlaceholders removes each missing pod that no failure explains, if another outage is about the same claim.
+func (t *Tracker) dropPlaceholders(found map[string]outage) {
+	explained := sets.New[string]()
+	for _, o := range found {
+		if !o.isActive() && o.kind != status.Stuck && move.IsOwnedBy(o.pod, "ReplicaSet") {
+			explained.Insert(t.workloadOf(o))
+		}
+	}
+
+	maps.DeleteFunc(found, func(_ string, o outage) bool {
+		return o.gone && o.kind == status.Stuck && explained.Has(t.workloadOf(o))
+	})
+}
+
+// LowerOrdinalDown returns the name of the pod that keeps a StatefulSet from recreating this one, or "".
+func (t *Tracker) LowerOrdinalDown(pod *v1.Pod) string { return t.reader.LowerOrdinalDown(pod) }
+
+// AwaitLowerOrdinal explains that a pod gets no successor until another pod of its StatefulSet is Ready.
+func AwaitLowerOrdinal(namespace, lower string) move.Finding {
+	name := namespace + "/" + lower
+	return move.Finding{
+		Reason: move.NoSuccessor, Remedy: "bring pod " + name + " back first",
+		Detail: "its StatefulSet creates no successor until pod " + name + " is Ready (podManagementPolicy: OrderedReady)",
+	}
+}
+
+// explainNoSuccessor explains why a pod that is gone has not been recreated.
+func (t *Tracker) explainNoSuccessor(pod *v1.Pod) move.Finding {
+	if lower := t.LowerOrdinalDown(pod); lower != "" {
+		return AwaitLowerOrdinal(pod.Namespace, lower)
+	}
+
+	f := move.Finding{Reason: move.NoSuccessor, Detail: "the pod is gone, and " + podstate.DescribeOwner(pod) + " has created no successor"}
+	if move.IsOwnedBy(pod, "Pod") {
+		f.Remedy = "bring pod " + pod.Namespace + "/" + podstate.OwnerOf(pod).Name + " back first"
+	}
+	return f
+}
