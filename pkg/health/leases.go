@@ -121,5 +121,10 @@ func (m *Monitor) LastHeartbeat(node string) (at time.Time, overdue bool) {
 	return m.leases.LastHeartbeat(node)
 }
 
+// RenewTime returns the time in a node's Lease, which is by that node's clock. It is zero if there is none.
+func (m *Monitor) RenewTime(node string) time.Time {
+	return nodestate.NewLeaseCache(m.cfg.LeaseInformer.GetIndexer()).RenewTime(node)
+}
+
 // NotRenewing returns the nodes for which LastHeartbeat may report an overdue heartbeat.
 func (m *Monitor) NotRenewing() []string { return m.leases.NotRenewing() }

@@ -214,6 +214,10 @@ func (e *entry) status(key volume.Key) Status {
 			status.Remount = false
 		}
 
+		if status.Suspect() && obs.state == volume.StateInaccessible && !obs.withdrawn {
+			status.FailsAgain = true
+		}
+
 		status.OnNetwork = status.OnNetwork || obs.worst.OnNetwork
 		status.OnDisk = status.OnDisk || obs.worst.OnDisk
 		if o.source == volume.SourceMount && obs.failing() {

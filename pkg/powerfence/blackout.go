@@ -28,11 +28,15 @@ func (c *Controller) readEndOfBlackout(ctx context.Context, failed nodeWithLease
 
 	var boots []time.Time
 	for i := range witnesses {
-		pods, err := c.readPodsOn(ctx, working[i*len(working)/witnesses].Name)
+		witness := working[i*len(working)/witnesses].Name
+		pods, err := c.readPodsOn(ctx, witness)
 		if err != nil {
 			return time.Time{}, err
 		}
-		if at := nodestate.BootSince(pods, failed.renewTime); now.Sub(at) < bootsWithin {
+
+		// By a clock that is ahead, pods that have run for long would seem to have started after the failure.
+		ahead := max(0, c.leases.RenewTime(witness).Sub(now))
+		if at := nodestate.BootSince(pods, failed.renewTime.Add(ahead)).Add(-ahead); now.Sub(at) < bootsWithin {
 			boots = append(boots, at)
 		}
 	}

@@ -52,6 +52,8 @@ type Verdict struct {
 	// SuspectUntil is set once the key is no longer observed, because its VolumeAttachment or the affected
 	// pod is gone. Until then the node is not trusted with the volume.
 	SuspectUntil time.Time
+	// FailsAgain is true if the key is suspect, and a source reports a failure that is not confirmed yet.
+	FailsAgain bool `json:",omitempty"`
 	// MountFails is true if a pod on the node is confirmed to be stuck mounting the volume.
 	MountFails bool
 	// Mount has the errors of that pod.

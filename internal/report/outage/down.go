@@ -188,7 +188,7 @@ func (t *Tracker) onFailedVolumes() (hit []outage) {
 			continue
 		}
 
-		current := fails && v.SuspectUntil.IsZero()
+		current := fails && (!v.Suspect() || v.FailsAgain)
 		users := t.cfg.Failover.PodsUsing(v.Key.Handle)
 		for _, pod := range users {
 			if !current && !t.cannotMount(pod, v) {

@@ -88,13 +88,11 @@ func fill[L runtime.Object](ctx context.Context, what string, informer cache.Sha
 }
 
 // noLeader implements Health and Failover. A node fails only by its Ready condition, since this machine's clock may be wrong.
-type noLeader struct{ leases nodestate.LeaseCache }
+type noLeader struct{ nodestate.LeaseCache }
 
-func (n noLeader) LastHeartbeat(node string) (time.Time, bool) {
-	return n.leases.RenewTime(node), false
-}
-func (noLeader) Verdicts() []volume.Verdict        { return nil }
-func (noLeader) Evidence() volume.NodeEvidence     { return volume.NodeEvidence{} }
-func (noLeader) NotRenewing() []string             { return nil }
-func (noLeader) PodsUsing(volume.Handle) []*v1.Pod { return nil }
-func (noLeader) Troubles() move.Troubles           { return move.Troubles{} }
+func (n noLeader) LastHeartbeat(node string) (time.Time, bool) { return n.RenewTime(node), false }
+func (noLeader) Verdicts() []volume.Verdict                    { return nil }
+func (noLeader) Evidence() volume.NodeEvidence                 { return volume.NodeEvidence{} }
+func (noLeader) NotRenewing() []string                         { return nil }
+func (noLeader) PodsUsing(volume.Handle) []*v1.Pod             { return nil }
+func (noLeader) Troubles() move.Troubles                       { return move.Troubles{} }

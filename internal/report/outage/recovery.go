@@ -123,7 +123,8 @@ func (t *Tracker) isStillDown(o outage) bool {
 	// A node that has just been away may fail again, so a pod that is not Ready there is not blamed on its program yet.
 	mayHang := move.Runs(o.pod) && !move.IsReady(o.pod) && !podstate.WasNeverReady(o.pod)
 	isUncertain := o.stayed && o.kind == status.DeadNode && mayHang
-	return isUncertain && t.cfg.Clock.Since(move.Latest(state.Since, o.hitAt)).Abs() < soundAfter
+	readyFor := t.cfg.Health.RenewTime(o.pod.Spec.NodeName).Sub(state.Since) // both by the node's clock
+	return isUncertain && min(readyFor, t.cfg.Clock.Since(o.hitAt)) < soundAfter
 }
 
 // runsTwice reports whether Kubernetes has started a second writer on another node, while the pod may still write.

@@ -60,6 +60,7 @@ const (
 type Health interface {
 	Verdicts() []volume.Verdict
 	LastHeartbeat(node string) (at time.Time, overdue bool)
+	RenewTime(node string) time.Time
 	NotRenewing() []string
 	Evidence() volume.NodeEvidence
 }

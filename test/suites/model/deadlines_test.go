@@ -272,12 +272,9 @@ func (j *pagerJudge) judge(podsByNamespace map[string]int) {
 
 func (j *pagerJudge) rejectFalsePages(podsByNamespace map[string]int) {
 	allowed := map[string]int{}
-	for name, o := range j.outages {
+	for _, o := range j.outages {
 		if o.mayPage() || j.leadersChange {
 			allowed[o.namespace]++
-			if _, isOfNoDriver := unmovableVolumes[name]; isOfNoDriver && j.w.sidecar { // Each installation pages for it.
-				allowed[o.namespace]++
-			}
 			o.paged = o.paged || podsByNamespace[""] > 0 || podsByNamespace[o.namespace] > 0
 		}
 	}
@@ -286,6 +283,8 @@ func (j *pagerJudge) rejectFalsePages(podsByNamespace map[string]int) {
 		switch {
 		case len(allowed) == 0:
 			j.failf("a false page: an alert fires, and no pod has been down for long enough")
+		case j.leadersChange && allowed[ns] > 0:
+			// A new leader cannot tell which of a claim's pods on a node has the mount that fails, and counts them all.
 		case ns != "" && podsByNamespace[ns] > allowed[ns]:
 			j.failf("a false page: %d pods of namespace %s page, and %d have been down for long enough", podsByNamespace[ns], ns, allowed[ns])
 		}

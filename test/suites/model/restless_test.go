@@ -85,7 +85,8 @@ func playRestlessNight(t *testing.T, seed uint64, totals map[string]int) {
 		}
 
 		n.strike()
-		if n.quirk == "" && n.about("readiness").oneIn(2) {
+		// No object shows why Kubernetes has replaced a pod after a graceful shutdown. ADR 64 names this limit.
+		if n.quirk == "" && n.event != "a graceful shutdown" && n.about("readiness").oneIn(2) {
 			n.judge.neverReadyAgain = oneOf(n.about("unready workload"), nightPod, nightDeployment)
 			w.do(func() { w.ownFaults[n.judge.neverReadyAgain] = failsReadiness })
 			totals["restless/programsThatFailAtTheirNextStart"]++

@@ -291,6 +291,31 @@ func TestNodeWhoseClockIsBehindIsNotDownForANewLeader(t *testing.T) {
 	})
 }
 
+func TestClocksThatAreAheadLookLikeNoBlackout(t *testing.T) {
+	play(t, withEachFence["power"], func(w *world) {
+		w.each(func(m *machine) { w.skewClock(m, time.Hour) }, "n0", "n2", "n3", "n4")
+		w.run(time.Minute)
+		w.each(hangKubelet, "n1")
+		w.run(20 * time.Second)
+		w.do(func() { w.kill(0) })
+
+		w.await("the pod runs elsewhere", rescuedWithin, w.allRun)
+	})
+}
+
+func TestPodOnAHeldNodeIsDownAtOnceUnderTheNextLeader(t *testing.T) {
+	play(t, setup{detachFence: true, noPower: true, nodeMonitor: true}, func(w *world) {
+		w.do(func() { w.addBudget("db-1") })
+		w.each(breakMount, "n1")
+		w.run(2 * time.Minute)
+
+		w.changeLeaderAndRun(2 * time.Second)
+		if o := w.outageOf("db-1"); o.Failure != status.LostPath {
+			t.Errorf("the outage is %+v", o)
+		}
+	})
+}
+
 func TestSlowStartsThatOverlapDoNotPage(t *testing.T) {
 	const every = 20 * time.Second
 	const startTakes = 5 * every
