@@ -214,8 +214,9 @@ func (e *entry) status(key volume.Key) Status {
 			status.Remount = false
 		}
 
-		if status.Suspect() && obs.state == volume.StateInaccessible && !obs.withdrawn {
-			status.FailsAgain = true
+		isHidden := o.source != volume.SourceMount && (status.Suspect() || status.Source == volume.SourceMount)
+		if isHidden && obs.state == volume.StateInaccessible && !obs.withdrawn {
+			status.AlsoReported = true
 		}
 
 		status.OnNetwork = status.OnNetwork || obs.worst.OnNetwork

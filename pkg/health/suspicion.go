@@ -105,7 +105,7 @@ func (t *tracker) restoreSuspicion(key volume.Key, source volume.Source, heldAt,
 		state: volume.StateInaccessible,
 		worst: volume.Condition{
 			Kind:    volume.Inaccessible,
-			Reason:  "NodeHeld",
+			Reason:  volume.ReasonNodeHeld,
 			Message: "the node was held for this volume before this replica became the leader",
 		},
 		since:       heldAt,

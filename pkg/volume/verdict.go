@@ -52,8 +52,9 @@ type Verdict struct {
 	// SuspectUntil is set once the key is no longer observed, because its VolumeAttachment or the affected
 	// pod is gone. Until then the node is not trusted with the volume.
 	SuspectUntil time.Time
-	// FailsAgain is true if the key is suspect, and a source reports a failure that is not confirmed yet.
-	FailsAgain bool `json:",omitempty"`
+	// AlsoReported is true if a suspicion or a failing mount decides the verdict, and another source reports a failure
+	// that may not be confirmed yet.
+	AlsoReported bool `json:",omitempty"`
 	// MountFails is true if a pod on the node is confirmed to be stuck mounting the volume.
 	MountFails bool
 	// Mount has the errors of that pod.
@@ -72,6 +73,9 @@ type Verdict struct {
 	Message string
 	Source  Source
 }
+
+// ReasonNodeHeld is the Reason of a suspicion that a new leader has read from the hold of a node.
+const ReasonNodeHeld = "NodeHeld"
 
 // FailsFromNode reports whether the volume is confirmed inaccessible from one node, the only verdict
 // that can start a failover.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -75,7 +76,7 @@ func (o *outage) stays(e explanation, now time.Time) bool {
 func (t *Tracker) describe(o *outage, e explanation, subject move.Subject, now time.Time) status.Outage {
 	why := e.shown()
 	out := status.Outage{
-		Namespace: o.pod.Namespace, Name: o.pod.Name, Claims: claimNames(o.pod), Node: o.node, Failure: o.kind, Since: o.since,
+		Namespace: o.pod.Namespace, Name: o.pod.Name, Claims: podstate.ClaimNames(o.pod), Node: o.node, Failure: o.kind, Since: o.since,
 		Step: e.step, Reason: string(why.Reason), Message: why.Explanation(), LastError: e.shownError(),
 	}
 

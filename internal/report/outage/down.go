@@ -2,7 +2,6 @@ package outage
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -188,7 +187,7 @@ func (t *Tracker) onFailedVolumes() (hit []outage) {
 			continue
 		}
 
-		current := fails && (!v.Suspect() || v.FailsAgain)
+		current := fails && (!v.Suspect() || v.AlsoReported)
 		users := t.cfg.Failover.PodsUsing(v.Key.Handle)
 		for _, pod := range users {
 			if !current && !t.cannotMount(pod, v) {
@@ -210,16 +209,16 @@ func (t *Tracker) onFailedVolumes() (hit []outage) {
 // hasOwnMountThatWorks reports whether a Ready pod shares a failing volume with another pod on its node, and only that
 // other pod's mount is known to fail.
 func hasOwnMountThatWorks(pod *v1.Pod, v volume.Verdict, users []*v1.Pod) bool {
-	if !move.IsReady(pod) || reportsLostVolume(pod) {
+	if !move.IsReady(pod) || podstate.ReportsLostVolume(pod) {
 		return false
 	}
-	if v.MountFails && !v.PathLost {
+	if v.MountFails && !v.PathLost && !v.AlsoReported {
 		return true
 	}
 
 	hasFailedMount := func(other *v1.Pod) bool {
 		isOlder := !other.CreationTimestamp.After(v.Since)
-		explainsFailure := isOlder || reportsLostVolume(other)
+		explainsFailure := isOlder || podstate.ReportsLostVolume(other)
 		return explainsFailure && other.Spec.NodeName == v.Key.Node
 	}
 	return pod.CreationTimestamp.After(v.Since) && slices.ContainsFunc(users, hasFailedMount)
@@ -229,29 +228,22 @@ func hasOwnMountThatWorks(pod *v1.Pod, v volume.Verdict, users []*v1.Pod) bool {
 // confirm such a failure, and the pod is down meanwhile.
 func (t *Tracker) cannotMount(pod *v1.Pod, v volume.Verdict) bool {
 	mounted := pod.Status.Phase != v1.PodPending || kube.ConditionOf(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
-	if mounted || !isActive(pod) {
+	if mounted || !podstate.IsActive(pod) {
 		return false
 	}
 
-	if reportsLostVolume(pod) {
+	if podstate.ReportsLostVolume(pod) {
 		return true
 	}
 
 	return !v.SuspectUntil.IsZero() && t.cfg.Clock.Since(pod.CreationTimestamp.Time) > mountsWithin
 }
 
-// reportsLostVolume reports whether the pod's own status has an inaccessible volume.
-func reportsLostVolume(pod *v1.Pod) bool {
-	return slices.ContainsFunc(pod.Status.VolumeHealth, func(entry v1.PodVolumeHealth) bool {
-		return slices.ContainsFunc(entry.HealthConditions, func(c v1.VolumeHealthCondition) bool { return c.Status == v1.VolumeHealthInaccessible })
-	})
-}
-
 // hasLostItsVolumes reports whether the pod of a known outage has been replaced, and has no PersistentVolume yet that
 // would name its driver. That happens with an ephemeral volume, which is deleted with its pod.
 func (t *Tracker) hasLostItsVolumes(o outage) bool {
 	isReplaced := o.gone || o.isSuccessor
-	return isReplaced && hasEphemeralVolume(o.pod) && len(t.reader.VolumesOf(o.pod)) == 0
+	return isReplaced && podstate.HasEphemeralVolume(o.pod) && len(t.reader.VolumesOf(o.pod)) == 0
 }
 
 // isListed reports whether this installation reports the outage. That includes the pods on a dead node which no
@@ -296,11 +288,7 @@ func (t *Tracker) ourVolumesOf(pod *v1.Pod) []*v1.PersistentVolume {
 // usersOf returns the active pods of a volume, by name.
 func (t *Tracker) usersOf(pv *v1.PersistentVolume) []*v1.Pod {
 	ref := ptr.Deref(pv.Spec.ClaimRef, v1.ObjectReference{})
-	pods := slices.DeleteFunc(t.podsOfClaim(ref.Namespace+"/"+ref.Name), func(pod *v1.Pod) bool { return !isActive(pod) })
+	pods := slices.DeleteFunc(t.podsOfClaim(ref.Namespace+"/"+ref.Name), func(pod *v1.Pod) bool { return !podstate.IsActive(pod) })
 	slices.SortFunc(pods, func(a, b *v1.Pod) int { return cmp.Compare(a.Name, b.Name) })
 	return pods
 }
-
-func claimNames(pod *v1.Pod) []string { return slices.Sorted(maps.Values(kube.ClaimNames(pod))) }
-
-func isActive(pod *v1.Pod) bool { return pod.DeletionTimestamp == nil && !kube.Finished(pod) }

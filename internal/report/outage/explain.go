@@ -197,7 +197,7 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 		return explanation{step: status.Refused, why: move.Finding{
 			Reason: move.NotWatched, Detail: move.Join(", and ", o.detail, "ha-sidecar watches no volume of the pod, so it does not move it"),
 		}}
-	case !isActive(o.pod):
+	case !podstate.IsActive(o.pod):
 		return t.explainStop(o)
 	case o.pod.Spec.NodeName == "":
 		return t.explainUnscheduled(o)

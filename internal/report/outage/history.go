@@ -19,6 +19,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 const (
@@ -118,7 +119,7 @@ func (t *Tracker) ofOpenRecords() (open []outage) {
 	}
 
 	// A pod that is gone has a placeholder for each of its claims, and all leaders must take the same one.
-	slices.SortStableFunc(open, func(a, b outage) int { return slices.Compare(claimNames(a.pod), claimNames(b.pod)) })
+	slices.SortStableFunc(open, func(a, b outage) int { return slices.Compare(podstate.ClaimNames(a.pod), podstate.ClaimNames(b.pod)) })
 	return open
 }
 
@@ -145,6 +146,27 @@ func (t *Tracker) ofMovedPod(f failure, m status.PastMove, key, claim string) ou
 	o.pod = move.Placeholder(types.NamespacedName{Namespace: namespace, Name: name}, template, &owner)
 	o.gone = true
 	return o
+}
+
+// recordInterruptedMoves writes the record of each eviction whose leader has ended before it could. Nothing else would
+// connect a successor that is not Ready to the failure.
+func (t *Tracker) recordInterruptedMoves(ctx context.Context) (err error) {
+	for _, v := range t.cfg.Health.Verdicts() {
+		if v.Reason != volume.ReasonNodeHeld || !t.cfg.MayWrite() {
+			continue
+		}
+
+		m := status.PastMove{Began: v.Since.UTC(), Ended: t.cfg.Clock.Now().UTC(), Failure: status.LostPath, Way: status.Eviction, From: v.Key.Node}
+		for _, pod := range t.cfg.Failover.PodsUsing(v.Key.Handle) {
+			isSuccessor := pod.Spec.NodeName != m.From && !pod.CreationTimestamp.Time.Before(m.Began) && podstate.WasNeverReady(pod)
+			for _, pv := range t.ourVolumesOf(pod) {
+				if last, _ := recordOf(pv); isSuccessor && last.Ended.Before(m.Began) {
+					err = errors.Join(err, t.writeRecord(ctx, pv, m))
+				}
+			}
+		}
+	}
+	return err
 }
 
 // completeRecords adds the times of the failure and of the recovery to the open records of moves. before has the

@@ -27,7 +27,7 @@ func (t *Tracker) isAnnounced(o, earlier outage, evidence volume.NodeEvidence) b
 	case o.kind == status.Stuck: // A drain leaves a pod without a node if no other one fits.
 		isUnscheduled := !o.gone && o.pod.Spec.NodeName == ""
 		return isNew && isYoung && isUnscheduled && t.reader.AnyNode(func(node *v1.Node) bool { return node.Spec.Unschedulable })
-	case o.kind != status.DeadNode:
+	case o.kind != status.DeadNode, o.stayed, o.relapsed:
 		return false
 	case evidence.IsRebooting(o.node):
 		return isNew || t.cfg.Clock.Since(earlier.since) < foundWithin

@@ -68,7 +68,7 @@ func (t *Tracker) seemsWanted(o outage) bool {
 // lacksReplicas reports whether ReplicaSets want more pods with a claim of this one than there are. Going by the
 // claim covers a rollout during the outage.
 func (t *Tracker) lacksReplicas(pod *v1.Pod) bool {
-	return slices.ContainsFunc(claimNames(pod), func(claim string) bool {
+	return slices.ContainsFunc(podstate.ClaimNames(pod), func(claim string) bool {
 		key := pod.Namespace + "/" + claim
 
 		missing := 0
@@ -76,7 +76,7 @@ func (t *Tracker) lacksReplicas(pod *v1.Pod) bool {
 			missing += int(ptr.Deref(set.Spec.Replicas, 1))
 		}
 		for _, user := range t.podsOfClaim(key) {
-			if isActive(user) && move.IsOwnedBy(user, "ReplicaSet") {
+			if podstate.IsActive(user) && move.IsOwnedBy(user, "ReplicaSet") {
 				missing--
 			}
 		}

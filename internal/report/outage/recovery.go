@@ -175,7 +175,7 @@ func (t *Tracker) isCutOff(pod *v1.Pod) bool {
 
 // successorsOf returns the pods that replace the pod of an outage: the one with its name, or else newer users of its claims.
 func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
-	if pod, err := t.pods.Pods(o.pod.Namespace).Get(o.pod.Name); err == nil && isActive(pod) {
+	if pod, err := t.pods.Pods(o.pod.Namespace).Get(o.pod.Name); err == nil && podstate.IsActive(pod) {
 		return []*v1.Pod{pod}
 	}
 	if move.IsOwnedBy(o.pod, "StatefulSet") {
@@ -185,7 +185,7 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 	for _, pv := range t.reader.VolumesOf(o.pod) {
 		pods = append(pods, t.usersOf(pv)...)
 	}
-	if hasEphemeralVolume(o.pod) {
+	if podstate.HasEphemeralVolume(o.pod) {
 		pods = append(pods, t.unreadyPodsOfOwner(o.pod)...)
 	}
 
@@ -201,10 +201,6 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 		return nil // Its successor has yet to be created.
 	}
 	return pods
-}
-
-func hasEphemeralVolume(pod *v1.Pod) bool {
-	return slices.ContainsFunc(pod.Spec.Volumes, func(vol v1.Volume) bool { return vol.Ephemeral != nil })
 }
 
 // unreadyPodsOfOwner finds the successors that no claim leads to.

@@ -47,6 +47,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -159,7 +160,7 @@ type outage struct {
 	workloadAtFault bool
 }
 
-func (o *outage) isActive() bool { return !o.gone && isActive(o.pod) }
+func (o *outage) isActive() bool { return !o.gone && podstate.IsActive(o.pod) }
 
 // failure is where and when an outage began.
 type failure struct {
@@ -256,7 +257,7 @@ func (t *Tracker) check(ctx context.Context) error {
 	}
 
 	t.checkedAt.Store(new(t.cfg.Clock.Now()))
-	return errors.Join(t.completeRecords(ctx, before, found), t.readMissingObjects(ctx, found))
+	return errors.Join(t.recordInterruptedMoves(ctx), t.completeRecords(ctx, before, found), t.readMissingObjects(ctx, found))
 }
 
 // Snapshot has the pods that are down at one moment.

@@ -9,6 +9,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 )
 
 // The keys of the indexes that have only the objects which may be in an outage. At rest they are empty.
@@ -41,7 +42,7 @@ func indexEmptyReplicaSet(set *appsv1.ReplicaSet) []string {
 
 func indexUnreadyPod(pod *v1.Pod) []string {
 	switch {
-	case pod.Spec.NodeName == "" && len(pod.Spec.SchedulingGates) == 0 && isActive(pod) && len(kube.ClaimNames(pod)) > 0:
+	case pod.Spec.NodeName == "" && len(pod.Spec.SchedulingGates) == 0 && podstate.IsActive(pod) && len(kube.ClaimNames(pod)) > 0:
 		return []string{unscheduled}
 	case len(indexStatefulPod(pod)) == 0:
 		return nil

@@ -76,16 +76,13 @@ func (t *Tracker) holdersOfVolumes(pod *v1.Pod) (holders []*v1.Pod) {
 // lacksObject reports whether a pod waits for a Secret or a ConfigMap. A new leader assumes so for the seconds until it
 // has read the events, or each change of leader would page for such a pod.
 func (t *Tracker) lacksObject(pod *v1.Pod) bool {
-	if !mayLackObject(pod) {
+	if !podstate.MayLackObject(pod) {
 		return false
 	}
 
 	known := t.missingObjects.Load()
 	return known.readAt.IsZero() || t.cfg.Clock.Since(known.reportedAt[pod.UID]) < eventCountsFor
 }
-
-// mayLackObject reports whether a kubelet is trying to mount the volumes of a pod.
-func mayLackObject(pod *v1.Pod) bool { return pod.Spec.NodeName != "" && move.WaitsForMounts(pod) }
 
 // readMissingObjects reads the events of the namespaces in which a stuck pod waits for a mount. Only an event shows that
 // it waits for a Secret or a ConfigMap.
@@ -98,7 +95,7 @@ func (t *Tracker) readMissingObjects(ctx context.Context, outages map[string]out
 	waiting := map[types.UID]*v1.Pod{}
 	namespaces := sets.New[string]()
 	for _, o := range outages {
-		if !o.isActive() || !mayLackObject(o.pod) {
+		if !o.isActive() || !podstate.MayLackObject(o.pod) {
 			continue
 		}
 

@@ -6,6 +6,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
@@ -33,3 +34,6 @@ func StoppedAt(pod *v1.Pod) time.Time {
 	}
 	return at
 }
+
+// IsActive reports whether a pod is neither finished nor being deleted.
+func IsActive(pod *v1.Pod) bool { return pod.DeletionTimestamp == nil && !kube.Finished(pod) }

@@ -65,6 +65,20 @@ func TestSuccessorThatIsNeverReadyPagesIfNoLeaderSawItsPredecessor(t *testing.T)
 	})
 }
 
+func TestSuccessorThatIsNeverReadyPagesIfTheLeaderEndedDuringTheEviction(t *testing.T) {
+	play(t, setup{detachFence: true, noPower: true, nodeMonitor: true}, func(w *world) {
+		w.run(time.Minute)
+		w.each(func(m *machine) {
+			breakMount(m)
+			w.ownFaults["db-1"] = failsReadiness
+		}, "n1")
+		w.await("the pod is evicted", time.Minute, func() bool { return w.evictions > 0 })
+
+		w.do(func() { w.kill(20 * time.Second) })
+		w.awaitPage(outagePagesAfter + prometheusLateBy)
+	})
+}
+
 // forgetHowWellThePodWas leaves the record of a move as a leader writes it that has not seen the old pod.
 func forgetHowWellThePodWas(pv *v1.PersistentVolume) {
 	var record status.PastMove
