@@ -110,8 +110,14 @@ func TestFailureFromBeforeARebootEvictsNoPodFromItsNewMount(t *testing.T) {
 
 				w.do(func() { w.slowMounts["db-1"] = slowMount{stage: mountTakes} })
 				w.each(w.reboot, "n1")
+
+				// The kubelet reports its new boot before it starts the node monitor.
+				w.do(func() { w.nodeMonitor = false })
 				w.run(30 * time.Second)
-				w.do(func() { w.annotate("n1", volume.AnnotationPaused, "") })
+				w.do(func() {
+					w.nodeMonitor = true
+					w.annotate("n1", volume.AnnotationPaused, "")
+				})
 
 				w.run(3 * time.Minute)
 				w.wantNothingStopped()
