@@ -35,7 +35,7 @@ const (
 
 // podOutage is a time in which a workload does not work. It ends once its recovery has had the time to show.
 type podOutage struct {
-	namespace string
+	namespace, workload string
 	// began is when the pod went down. heartbeat is the same, or the last heartbeat of the pod's node if that has died.
 	began, heartbeat time.Time
 	// lastDown is the latest second in which the pod was down.
@@ -46,6 +46,8 @@ type podOutage struct {
 	metMaintenance, onlyMaintenance bool
 	// obstacles has since when each of the pod's present obstacles has lasted.
 	obstacles map[obstacle]time.Time
+	// resumes is true if it follows a long outage after so short a break that Prometheus takes them for one.
+	resumes bool
 	// paged is true once an alert for its namespace has fired at a time when this outage allowed one.
 	paged bool
 	// counted is true if a page was due at the last scrape, and the alerts counted all such pods of its namespace.
@@ -159,7 +161,10 @@ func (j *pagerJudge) noteDown(template *v1.Pod) {
 	now, name := time.Now(), template.Name
 	o := j.outages[name]
 	if o == nil {
-		o = &podOutage{namespace: template.Namespace, began: now, heartbeat: now, onlyMaintenance: true, dueBy: map[string]bool{}}
+		o = &podOutage{namespace: template.Namespace, workload: name, began: now, heartbeat: now, onlyMaintenance: true, dueBy: map[string]bool{}}
+		o.resumes = slices.ContainsFunc(j.ended, func(earlier *podOutage) bool {
+			return earlier.workload == name && now.Sub(earlier.heartbeat) >= outagePagesAfter && now.Sub(earlier.lastDown) < time.Minute
+		})
 		j.outages[name] = o
 	}
 
@@ -251,7 +256,7 @@ func (o *podOutage) mayPage() bool {
 	}
 
 	// The world shows a fault one step after it has begun, and the API server rounds times down to a second.
-	return time.Since(o.heartbeat) >= earliest-2*time.Second
+	return o.resumes || time.Since(o.heartbeat) >= earliest-2*time.Second
 }
 
 // judge compares the alerts of one scrape with the outages. An alert without a namespace stands for all pods.
