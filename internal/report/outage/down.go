@@ -199,7 +199,9 @@ func (t *Tracker) onFailedVolumes() (hit []outage) {
 
 			if v.Key.Everywhere() || pod.Spec.NodeName == v.Key.Node {
 				f := failure{node: pod.Spec.NodeName, kind: status.LostPath, since: v.Since, detail: move.Join(": ", "a volume fails", cmp.Or(v.Message, v.Reason))}
-				hit = append(hit, f.noticedBy(pod, noticedWithin).hit(pod))
+				o := f.noticedBy(pod, noticedWithin).hit(pod)
+				o.showsLate = !v.AlsoReported // The verdict then has the time of an earlier failure.
+				hit = append(hit, o)
 			}
 		}
 	}

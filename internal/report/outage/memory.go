@@ -29,10 +29,7 @@ func (t *Tracker) recall(found map[string]outage, evidence volume.NodeEvidence) 
 
 		// Without a failure, only the objects can tell a missing pod from a scale-down.
 		o, down := t.follow(earlier, evidence)
-		if o.gone && o.kind == status.Stuck {
-			continue
-		}
-		if !down || !t.isListed(o) && !t.hasLostItsVolumes(o) {
+		if !down || o.gone && o.kind == status.Stuck || !t.isListed(o) && !t.hasLostItsVolumes(o) {
 			continue
 		}
 

@@ -312,6 +312,11 @@ func TestOutageLastsWhileAMoveStopsThePodOfAnUnknownController(t *testing.T) {
 	newHistory(980069, 3).drawPairedHistory().compare(t)
 }
 
+func TestSecondFailureOnASuspectedNodeIsNotDatedByTheFirst(t *testing.T) {
+	h := newHistory(325, 3)
+	h.drawPairedHistory().withNeighbours(h).compare(t)
+}
+
 func TestPodThatWorksStaysWhileItsDetachFails(t *testing.T) {
 	p := pairedHistory{protection: protection{detach: true}, incidents: []incident{
 		{"the storage's API fails", "n1", 30 * time.Second, 8 * time.Minute}, {"a partition", "n1", 30 * time.Second, 70 * time.Second},
