@@ -16,11 +16,14 @@ const byLease, forRacks = "--node-failure=lease", "--max-silent-nodes=49%"
 
 var quickest = []string{byLease, forRacks}
 
-// mayFenceEarly reports whether the quickest settings allow a power-off: the machine is silent, and most others work.
+// mayFenceEarly reports whether the quickest settings allow a power-off: the machine is silent, and most others work or
+// its device has read it as off (ADR 49).
 func (w *world) mayFenceEarly(m *machine) bool {
 	working := slices.DeleteFunc(slices.Clone(w.machines), w.isFailing)
 	const probedWithin = 3 * time.Second
-	gone := time.Since(m.unansweredAt) < probedWithin && time.Since(m.renewed) > m.renewInterval() && 2*len(working) > len(w.machines)
+	isSilent := time.Since(m.unansweredAt) < probedWithin && time.Since(m.renewed) > m.renewInterval()
+	readsOff := !m.on && m.readOffAt.After(m.renewed)
+	gone := isSilent && (2*len(working) > len(w.machines) || readsOff)
 	return slices.Contains(w.commonFlags, byLease) && gone && !w.carriesControlPlane(m) && !w.isStopped()
 }
 
