@@ -27,9 +27,12 @@ func (t *Tracker) recall(found map[string]outage, evidence volume.NodeEvidence) 
 		earlier.pod, earlier.gone = t.refresh(earlier.pod)
 		earlier.stayed = earlier.isActive() && !earlier.isSuccessor && earlier.kind != status.Stuck
 
-		// Without a failure, only the objects can tell a missing pod from a scale-down.
 		o, down := t.follow(earlier, evidence)
-		if !down || o.gone && o.kind == status.Stuck || !t.isListed(o) && !t.hasLostItsVolumes(o) {
+		isOurs := t.isListed(o) || t.hasLostItsVolumes(o)
+
+		// Without a failure, only the objects can tell a missing pod from a scale-down.
+		mayBeScaledDown := o.gone && o.kind == status.Stuck
+		if !down || !isOurs || mayBeScaledDown {
 			continue
 		}
 
@@ -39,12 +42,14 @@ func (t *Tracker) recall(found map[string]outage, evidence volume.NodeEvidence) 
 			earlierOf[current] = last[name]
 		}
 
-		if known, isKnown := found[current]; !isKnown || known.gone || known.kind == status.Stuck && o.kind != status.Stuck {
+		known, isKnown := found[current]
+		addsFailure := known.kind == status.Stuck && o.kind != status.Stuck
+		if !isKnown || known.gone || addsFailure {
 			found[current] = o
 		}
 	}
 
-	now, checkedAt := t.cfg.Clock.Now(), *t.checkedAt.Load()
+	now := t.cfg.Clock.Now()
 	inMaintenance := nodesInMaintenance(last)
 	for name, o := range found {
 		earlier := earlierOf[name]
@@ -55,7 +60,7 @@ func (t *Tracker) recall(found map[string]outage, evidence volume.NodeEvidence) 
 		joinsMaintenance := o.kind == status.DeadNode && earlier.pod == nil && inMaintenance.Has(o.node)
 		o.announced = joinsMaintenance || t.isAnnounced(o, earlier, evidence)
 
-		o.limitAge(checkedAt)
+		o.limitAge(*t.checkedAt.Load())
 		o.continueFrom(earlier, now)
 		o.workloadAtFault = t.isWorkloadAtFault(o)
 

@@ -54,11 +54,13 @@ func (t *Tracker) seemsWanted(o outage) bool {
 		state, _ := t.stateOf(o.pod.Spec.NodeName)
 		isMoved := t.cfg.OverridesBudgets && o.kind != status.Stuck && !o.isSuccessor && state.Responds()
 		isKeptDown := isMoved || t.cannotStop(o.pod)
-		return isDisrupted || podstate.RunsForEver(o.pod) && isKeptDown
+		isWanted := podstate.RunsForEver(o.pod) && isKeptDown
+		return isDisrupted || isWanted
 	case !podstate.IsService(o.pod):
 		return false
 	case !o.gone:
-		return podstate.RunsForEver(o.pod) || !o.wantedAt.IsZero() && o.pod.Status.Phase == v1.PodFailed
+		failedDuringOutage := !o.wantedAt.IsZero() && o.pod.Status.Phase == v1.PodFailed
+		return podstate.RunsForEver(o.pod) || failedDuringOutage
 	case o.isSuccessor: // No failure has removed this pod, so its controller has.
 		return false
 	}

@@ -57,9 +57,10 @@ func (t *Tracker) isInMaintenance(o outage) bool {
 func (t *Tracker) workloadOf(o outage) string {
 	claim := t.lastingClaimOf(o.pod)
 	isAlone := claim != nil && !slices.ContainsFunc(t.podsOfClaim(claim.Namespace+"/"+claim.Name), move.IsReady)
+	isOneOfMany := !isAlone || !podstate.RunsForEver(o.pod)
 
 	switch {
-	case o.kind == status.Stuck && !o.gone && (!isAlone || !podstate.RunsForEver(o.pod)):
+	case o.kind == status.Stuck && !o.gone && isOneOfMany:
 		// Otherwise a series of Jobs on one claim, or the rollout of its many replicas, would look like one long outage.
 		return string(o.pod.UID)
 	case claim != nil:

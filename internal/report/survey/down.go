@@ -35,7 +35,9 @@ func (s *Surveyor) findDown() down {
 	subjectOf := s.cfg.Subjects()
 	d.nodesFail = len(s.cfg.Failover.Troubles().ByNode) > 0
 	snapshot := s.cfg.Outages()
-	d.outages, d.ofMoves, d.timed = snapshot.Outages, snapshot.Waits, snapshot.Timed
+	d.outages = snapshot.Outages
+	d.ofMoves = snapshot.Waits
+	d.timed = snapshot.Timed
 	for _, w := range slices.Concat(s.cfg.FenceWaits(), s.cfg.Holds()) {
 		d.waits = append(d.waits, outage.Complete(w, subjectOf(w.Node)))
 	}
