@@ -51,6 +51,15 @@ func mustLeave(pod *v1.Pod, node *v1.Node) bool {
 	})
 }
 
+// setStalled stops or resumes the removal of pods by kube-controller-manager.
+func (w *world) setStalled(stalled bool) {
+	if w.stalled && !stalled {
+		w.logf("Kubernetes deletes pods again")
+		w.resumedAt = time.Now()
+	}
+	w.stalled = stalled
+}
+
 func (w *world) deletePods() {
 	if w.suspendsEvictions() {
 		w.evictionsSuspendedAt = time.Now()

@@ -109,7 +109,8 @@ func (w *world) finish() {
 	misledBoots, mustStop := sets.New[string](), false
 	w.do(func() {
 		w.logf("nothing fails any more")
-		w.intercept, w.stalled = nil, false
+		w.intercept = nil
+		w.setStalled(false)
 		w.setAPIDown(false)
 		for _, m := range w.machines {
 			if node := w.nodes[m.name]; node != nil && w.isMisled(node) {

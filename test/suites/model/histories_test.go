@@ -118,13 +118,7 @@ func (h *randomFaults) drawHappening() func(*machine) {
 		return func(*machine) { h.kill(electionTakes) }
 	case 4:
 		stalled := h.oneIn(2)
-		return func(*machine) {
-			if h.stalled && !stalled {
-				h.logf("Kubernetes deletes pods again")
-				h.resumedAt = time.Now()
-			}
-			h.stalled = stalled
-		}
+		return func(*machine) { h.setStalled(stalled) }
 	case 5, 6:
 		accident, _ := pick(h.history, accidents)
 		return func(m *machine) { h.befall(m, accident) }

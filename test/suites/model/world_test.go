@@ -181,7 +181,7 @@ type world struct {
 	servedAt map[member]time.Time
 	// stalled stops the removal of pods by kube-controller-manager, and detachStalled its detaching.
 	stalled, detachStalled bool
-	// resumedAt is when stalled last ended in a random history.
+	// resumedAt is when stalled last ended.
 	resumedAt time.Time
 	// evictor is the client of taint eviction, and collector that of the garbage collector.
 	evictor, collector limitedClient
