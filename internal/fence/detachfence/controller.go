@@ -17,6 +17,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	storageclient "k8s.io/client-go/kubernetes/typed/storage/v1"
@@ -67,6 +68,8 @@ type Fencer struct {
 	trigger  chan struct{}
 	// closing makes the fences of one node and driver share one run of closeNode.
 	closing singleflight.Group
+	// lastBoots has the boot ID of each Node that was deleted lately, by its name.
+	lastBoots *utilcache.Expiring
 
 	mu sync.Mutex
 	// changed is closed and replaced when a pinned attachment changes.
@@ -92,6 +95,7 @@ func New(cfg Config) (*Fencer, error) {
 		probeKey:    fmt.Sprint(probePrefix, time.Now().Unix()),
 		trigger:     make(chan struct{}, 1),
 		changed:     make(chan struct{}),
+		lastBoots:   utilcache.NewExpiring(),
 	}
 
 	f.synced = []cache.DoneChecker{
@@ -103,7 +107,8 @@ func New(cfg Config) (*Fencer, error) {
 	_, attachmentsErr := storage.VolumeAttachments().Informer().AddEventHandler(kube.OnChange(f.onAttachment))
 	_, nodesErr := core.Nodes().Informer().AddEventHandler(kube.OnChange(f.onNode))
 	_, classesErr := storage.StorageClasses().Informer().AddEventHandler(kube.OnChange(func(_, _ *storagev1.StorageClass) { f.requestSync() }))
-	if err := errors.Join(attachmentsErr, nodesErr, classesErr); err != nil {
+	_, bootsErr := core.Nodes().Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{DeleteFunc: f.noteLastBoot})
+	if err := errors.Join(attachmentsErr, nodesErr, classesErr, bootsErr); err != nil {
 		return nil, fmt.Errorf("adding event handlers: %w", err)
 	}
 
@@ -225,6 +230,8 @@ func (f *Fencer) derive() map[string]string {
 		e := entry{PV: ptr.Deref(va.Spec.Source.PersistentVolumeName, ""), Node: va.Spec.NodeName, Driver: va.Spec.Attacher, BootID: record.BootID}
 		if node, err := f.nodes.Get(e.Node); err == nil {
 			e.NodeUID = node.UID
+		} else {
+			e.BootID = cmp.Or(e.BootID, f.lastBootOf(e.Node))
 		}
 		if recorded {
 			data[va.Name] = e.encode()
@@ -266,7 +273,7 @@ func (f *Fencer) store(ctx context.Context) error {
 	// An entry that can no longer be derived may be all that is left of a fence, as when the Node was deleted with its hold.
 	for name, value := range cm.Data {
 		if _, derived := data[name]; !derived && f.lasts(ctx, name, value, len(cm.Data) > manyEntries) {
-			data[name] = f.withDriver(value)
+			data[name] = f.withBoot(f.withDriver(value))
 		}
 	}
 
