@@ -97,7 +97,7 @@ func (d down) unprotect(pods []status.Pod) (_ []status.Pod, changed bool) {
 		p := &pods[i]
 		o, isDown := byPod[[2]string{p.Namespace, p.Name}]
 		down := move.Caveat{Result: status.Blocked, Finding: move.Finding{
-			Reason: move.Reason(o.Reason), Detail: "the pod is down now: " + o.Message, Remedy: move.Join(": ", o.Remedy, o.Command),
+			Reason: move.Reason(o.Reason), Detail: "the pod is down now: " + o.Message, Remedy: remedyFor(p, o),
 		}}
 		lower := d.lowerOrdinalDown(p)
 
@@ -115,6 +115,16 @@ func (d down) unprotect(pods []status.Pod) (_ []status.Pod, changed bool) {
 
 	move.Qualify(pods, d.ofProcess...)
 	return pods, true
+}
+
+// remedyFor returns the remedy of an outage, for the forecast of its pod. A successor is on another node than the one
+// that has failed, and a user must not drain or switch off that one.
+func remedyFor(pod *status.Pod, o status.Outage) string {
+	remedy := move.Join(": ", o.Remedy, o.Command)
+	if o.Node != "" && o.Node != pod.Node {
+		return "this concerns node " + o.Node + ", which has failed; " + remedy
+	}
+	return remedy
 }
 
 // withdrawPromises removes the next step of an outage whose move has not begun, unless the move is forecast to begin.
