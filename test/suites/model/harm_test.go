@@ -28,6 +28,9 @@ func (w *world) noteWhatWorks(m *machine) {
 	if !m.started || m.cut || w.apiDown {
 		m.silentAt = time.Now()
 	}
+	for name := range m.broken {
+		w.brokenAt[[2]string{m.name, name}] = time.Now()
+	}
 	if !m.on {
 		m.lastOff.at, m.lastOff.afterBoot = time.Now(), m.boots
 	}
@@ -103,6 +106,7 @@ func (w *world) checkCutOff(m *machine, name string) {
 	began := time.Now()
 	if va := w.attachments[name]; w.detachFence && va != nil && va.DeletionTimestamp != nil {
 		began = va.DeletionTimestamp.Time // nothing takes that back, however late the attacher is
+		healthy = healthy && w.brokenAt[[2]string{m.name, name}].Before(began)
 	}
 	if healthy && began.Sub(m.silentAt) > fenceEndsWithin {
 		w.violated("%s is cut off from its healthy volume %s while its kubelet works", m.name, name)
