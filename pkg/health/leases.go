@@ -126,5 +126,8 @@ func (m *Monitor) RenewTime(node string) time.Time {
 	return nodestate.NewLeaseCache(m.cfg.LeaseInformer.GetIndexer()).RenewTime(node)
 }
 
+// Undecided returns the nodes of which LastHeartbeat cannot know yet whether their heartbeat is overdue.
+func (m *Monitor) Undecided() []string { return m.leases.Undecided() }
+
 // NotRenewing returns the nodes for which LastHeartbeat may report an overdue heartbeat.
 func (m *Monitor) NotRenewing() []string { return m.leases.NotRenewing() }

@@ -387,3 +387,19 @@ func (l *Leases) NotRenewing() (nodes []string) {
 	}
 	return nodes
 }
+
+// Undecided returns the nodes whose Leases look overdue, and which a new process has not watched for long enough to
+// know. Either such a node has failed, or its clock is behind.
+func (l *Leases) Undecided() (nodes []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	now := l.cfg.Clock.Now()
+	for name, seen := range l.seen {
+		isNew := !seen.renewed && !seen.isLate(now) && !seen.renewTime.IsZero()
+		if isNew && now.Sub(seen.renewTime) >= l.overdueAfter(seen) {
+			nodes = append(nodes, name)
+		}
+	}
+	return nodes
+}

@@ -93,6 +93,7 @@ type noLeader struct{ nodestate.LeaseCache }
 func (n noLeader) LastHeartbeat(node string) (time.Time, bool) { return n.RenewTime(node), false }
 func (noLeader) Verdicts() []volume.Verdict                    { return nil }
 func (noLeader) Evidence() volume.NodeEvidence                 { return volume.NodeEvidence{} }
+func (noLeader) Undecided() []string                           { return nil }
 func (noLeader) NotRenewing() []string                         { return nil }
 func (noLeader) PodsUsing(volume.Handle) []*v1.Pod             { return nil }
 func (noLeader) Troubles() move.Troubles                       { return move.Troubles{} }

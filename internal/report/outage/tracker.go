@@ -47,6 +47,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -63,6 +64,7 @@ type Health interface {
 	LastHeartbeat(node string) (at time.Time, overdue bool)
 	RenewTime(node string) time.Time
 	NotRenewing() []string
+	Undecided() []string
 	Evidence() volume.NodeEvidence
 }
 
@@ -267,6 +269,8 @@ type Snapshot struct {
 	// Waits has what the move of each one waits for, by the pod's namespace and name.
 	Waits map[string]status.Wait
 	Timed []Timed
+	// Incomplete is true while a new leader cannot know yet whether a node that reads Ready has failed.
+	Incomplete bool
 }
 
 // Now returns the pods that are down.
@@ -275,6 +279,11 @@ func (t *Tracker) Now() Snapshot {
 	s := Snapshot{Outages: t.explainAll(found), Waits: map[string]status.Wait{}}
 	slices.SortFunc(s.Outages, func(a, b status.Outage) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+
+	s.Incomplete = slices.ContainsFunc(t.cfg.Health.Undecided(), func(node string) bool {
+		state, _ := t.stateOf(node)
+		return state.Phase() == nodestate.Up
 	})
 
 	for name, o := range found {

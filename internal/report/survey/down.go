@@ -24,6 +24,8 @@ type down struct {
 	now     time.Time
 	// nodesFail is true if failover reports trouble on a node, even if only another installation's pods are down there.
 	nodesFail bool
+	// incomplete is true if further pods may be down.
+	incomplete bool
 	// ofProcess has the checks that lower forecasts because of a problem of this process, such as a missing right.
 	ofProcess []move.Check
 	// lowerOrdinalDown names the pod that keeps the StatefulSet of another from recreating it, or returns "".
@@ -38,6 +40,7 @@ func (s *Surveyor) findDown() down {
 	d.outages = snapshot.Outages
 	d.ofMoves = snapshot.Waits
 	d.timed = snapshot.Timed
+	d.incomplete = snapshot.Incomplete
 	for _, w := range slices.Concat(s.cfg.FenceWaits(), s.cfg.Holds()) {
 		d.waits = append(d.waits, outage.Complete(w, subjectOf(w.Node)))
 	}

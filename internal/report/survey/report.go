@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -66,6 +67,11 @@ func (s *Surveyor) Report(ctx context.Context, q Query) (r status.Report, err er
 		in.Nodes = s.describeNodes(s.nodes.ListKeys())
 	} else if err := s.narrow(ctx, &r, q); err != nil {
 		return r, err
+	}
+
+	// Otherwise status would say that all is well while a node may be dead.
+	if d.incomplete {
+		in.SurveyedAt = time.Time{}
 	}
 
 	r.Pods, _ = d.unprotect(r.Pods)

@@ -98,3 +98,19 @@ func TestStatusForecastsThePowerFence(t *testing.T) {
 		}
 	})
 }
+
+func TestNewLeaderDoesNotSayThatAllIsWellBeforeItKnows(t *testing.T) {
+	play(t, setup{}, func(w *world) {
+		w.cut("n1")
+		w.do(func() { w.kill(25 * time.Second) })
+		w.run(30 * time.Second)
+		if in := w.status().Instance; !in.SurveyedAt.IsZero() && len(in.Outages) == 0 {
+			t.Error("the report is complete and has no outage, although n1 has been silent for 30s")
+		}
+
+		w.run(15 * time.Second)
+		if in := w.status().Instance; in.SurveyedAt.IsZero() || len(in.Outages) == 0 {
+			t.Errorf("the leader has watched n1 for 20s, and reports %+v", in)
+		}
+	})
+}
