@@ -410,6 +410,7 @@ generate: $(BIN)/helm $(BIN)/ha-sidecar ## Render the manifests and the referenc
 	./hack/render.sh example-cluster-values.yaml ha-sidecar > deploy/kubernetes/ha-sidecar-cluster.yaml
 	./hack/flags.sh > docs/reference/flags.md
 	CGO_ENABLED=0 $(GO) test ./internal/moving/move ./internal/base/catalog -rewrite
+	CGO_ENABLED=0 $(GO) test ./internal/cli/inject -run TestChartHasTheSameTablesOfFlags -rewrite
 	./hack/snapshot-crds.sh test/kit/rig/crds
 
 ##@ Release

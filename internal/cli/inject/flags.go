@@ -9,6 +9,9 @@ import (
 	"time"
 )
 
+// The tables in this file also serve the chart, which translates the flags of a driver's chart with haSidecar.enabled.
+// After a change, run make generate to write them to the chart's files/upstream-flags.yaml.
+
 // unchangedFlags have the same name and meaning in ha-sidecar.
 var unchangedFlags = map[controller][]string{
 	provisioner: {
@@ -76,6 +79,41 @@ var (
 	}
 )
 
+// translatedNames returns ha-sidecar's name for each flag of a sidecar that keeps its value.
+func translatedNames(c controller) map[string]string {
+	translated := map[string]string{}
+	for _, name := range unchangedFlags[c] {
+		translated[name] = name
+	}
+	for _, name := range prefixedFlags[c] {
+		translated[name] = string(c) + "-" + name
+	}
+	if c == resizer {
+		translated["workers"] = translated["worker-threads"]
+	}
+	return translated
+}
+
+// replacedByUserFlag returns, for a flag that the user gives ha-sidecar, the flags that must go because they would
+// override it. For example, --provisioner-timeout would override --timeout.
+func replacedByUserFlag() map[string][]string {
+	replaced := map[string][]string{
+		"timeout":         {"modify-timeout", "resize-timeout"},
+		"modify-timeout":  {"resizer-timeout"},
+		"resize-timeout":  {"resizer-timeout"},
+		"health-interval": {"list-volumes-interval", "monitor-interval"},
+	}
+	for _, c := range replacing {
+		for _, name := range prefixedFlags[c] {
+			replaced[name] = append(replaced[name], string(c)+"-"+name)
+		}
+	}
+
+	// The snapshotter keeps its own value, because some drivers refuse the metadata only for snapshots.
+	delete(replaced, "extra-create-metadata")
+	return replaced
+}
+
 // translateFlags gives ha-sidecar the flags of the replaced sidecars.
 func (p *plan) translateFlags() error {
 	var dropped []string
@@ -84,12 +122,12 @@ func (p *plan) translateFlags() error {
 		if err != nil {
 			return err
 		}
+
+		translated := translatedNames(s.controller)
 		for _, name := range slices.Sorted(maps.Keys(own)) {
 			switch _, ofProcess := processFlags[name]; {
-			case slices.Contains(unchangedFlags[s.controller], name):
-				p.flags[name] = own[name]
-			case slices.Contains(prefixedFlags[s.controller], name):
-				p.flags[string(s.controller)+"-"+name] = own[name]
+			case translated[name] != "":
+				p.flags[translated[name]] = own[name]
 			case ofProcess, slices.Contains(separateFlags, name):
 			case slices.Contains(droppedFlags, name):
 				dropped = append(dropped, "--"+name+" of "+s.Name)
@@ -104,7 +142,7 @@ func (p *plan) translateFlags() error {
 	return p.joinProcessFlags()
 }
 
-// normalFlags returns the sidecar's flags with its defaults, and with the names that the other sidecars use.
+// normalFlags returns the sidecar's flags with its defaults, and with one timeout for the resizer.
 func (s *sidecar) normalFlags() (flags, error) {
 	normal := flags{}
 	maps.Copy(normal, upstreamDefaults[s.controller])
@@ -118,9 +156,7 @@ func (s *sidecar) normalFlags() (flags, error) {
 	if s.controller != resizer {
 		return normal, nil
 	}
-	if workers, given := normal["workers"]; given {
-		normal["worker-threads"] = workers
-	}
+
 	// Our resizer has one timeout for both of its calls.
 	resize, modify := normal.valueOr("resize-timeout", normal["timeout"]), normal.valueOr("modify-timeout", normal["timeout"])
 	timeout, ok := longer(resize, modify)
@@ -128,9 +164,8 @@ func (s *sidecar) normalFlags() (flags, error) {
 		return nil, s.refuse("has the timeouts %q and %q, which are not both durations", resize, modify)
 	}
 	normal["timeout"] = timeout
-	for _, name := range []string{"workers", "resize-timeout", "modify-timeout"} {
-		delete(normal, name)
-	}
+	delete(normal, "resize-timeout")
+	delete(normal, "modify-timeout")
 	return normal, nil
 }
 
@@ -154,19 +189,13 @@ func (p *plan) joinProcessFlags() error {
 	return nil
 }
 
-// addUserFlags lets the command line win. A flag such as --timeout also replaces the controllers' own values, which
-// would override it. The snapshotter keeps its metadata, because some drivers refuse that only for snapshots.
+// addUserFlags lets the command line win over the flags of the sidecars.
 func (p *plan) addUserFlags() {
-	for c, shared := range prefixedFlags {
-		for _, name := range shared {
-			if _, given := p.options.flags[name]; given && name != "extra-create-metadata" {
-				delete(p.flags, string(c)+"-"+name)
-			}
+	replaced := replacedByUserFlag()
+	for name := range p.options.flags {
+		for _, other := range replaced[name] {
+			delete(p.flags, other)
 		}
-	}
-	if _, given := p.options.flags["health-interval"]; given {
-		delete(p.flags, "monitor-interval")
-		delete(p.flags, "list-volumes-interval")
 	}
 
 	for name, value := range p.options.flags {

@@ -1,6 +1,7 @@
 package inject
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -39,10 +40,10 @@ func TestEachTranslatedFlagExists(t *testing.T) {
 	app.NewOptions().AddFlags(fs)
 	var written []string
 	for _, c := range replacing {
-		written = append(written, unchangedFlags[c]...)
-		for _, name := range prefixedFlags[c] {
-			written = append(written, string(c)+"-"+name)
-		}
+		written = slices.AppendSeq(written, maps.Values(translatedNames(c)))
+	}
+	for name, others := range replacedByUserFlag() {
+		written = append(append(written, name), others...)
 	}
 	for name := range processFlags {
 		written = append(written, name)
@@ -124,5 +125,14 @@ func TestUsersFlagWinsOverThoseOfTheSidecars(t *testing.T) {
 	for _, manifests := range []string{input, inject(t, input)} {
 		output := inject(t, manifests, "--arg=--timeout=5m", "--arg=--resizer-timeout=1m", "--arg=--default-fstype=xfs")
 		wantWords(t, output, "--timeout=5m", "--resizer-timeout=1m", "!--provisioner-timeout", "!--attacher-timeout", "!ext4")
+	}
+}
+
+func TestUsersResizerTimeoutIsNotOverridden(t *testing.T) {
+	input := driverWith("csi-resizer")
+	for _, arg := range []string{"--modify-timeout=5m", "--resize-timeout=5m"} {
+		for _, manifests := range []string{input, inject(t, input)} {
+			wantWords(t, inject(t, manifests, "--arg="+arg), arg, "!--resizer-timeout")
+		}
 	}
 }

@@ -62,8 +62,9 @@ nothing at first. The parent passes its settings to ha-sidecar.sidecar, and ha-s
 {{- $_ = set $values.deployment "imagePullSecrets" $secrets -}}
 {{- $_ = set $values "fullnameOverride" ($values.fullnameOverride | default (include "ha-sidecar.nameInParent" .root)) -}}
 {{- $_ = required (printf "%s.sidecar.image.repository is required: ha-sidecar's image in your registry" $self.Chart.Name) $values.sidecar.image.repository -}}
-{{- $args := concat .args (include "ha-sidecar.translateExtraArgs" (.extraArgs | default dict) | fromJsonArray) -}}
-{{- include "ha-sidecar.takeParentArgs" (dict "values" $values "args" $args) -}}
+{{- $tables := $self.Files.Get "files/upstream-flags.yaml" | fromYaml -}}
+{{- $args := include "ha-sidecar.withExtraArgs" (dict "args" .args "extraArgs" .extraArgs "tables" $tables) | fromJsonArray -}}
+{{- include "ha-sidecar.takeParentArgs" (dict "values" $values "args" $args "tables" $tables) -}}
 
 {{- $context := pick $self "Chart" "Release" "Capabilities" "Files" "Template" -}}
 {{- $_ = set $context "Values" $values -}}
@@ -100,50 +101,26 @@ nothing at first. The parent passes its settings to ha-sidecar.sidecar, and ha-s
 {{- end -}}
 {{- end -}}
 
-{{/* The lists of flags of the upstream sidecars, as one list in JSON. A flag that several of them have gets the name of
-its controller, as in inject. A flag of the whole process is left out: one sidecar's rate limit must not slow all. */}}
-{{- define "ha-sidecar.translateExtraArgs" -}}
-{{- $calls := list "timeout" "worker-threads" "retry-interval-start" "retry-interval-max" -}}
-{{- $prefixed := dict "provisioner" (append $calls "default-fstype") "attacher" (append $calls "default-fstype")
-  "resizer" (append $calls "feature-gates") "snapshotter" (append $calls "extra-create-metadata") -}}
-{{- $ofKlog := "v|vmodule|.*stderr.*|log-.*|.*-headers?|one-output" -}}
-{{- $ofProcess := printf "^(kube-api-(qps|burst)|http-endpoint|metrics-(address|path)|leader-election.*|%s)$" $ofKlog -}}
-{{- $translated := list -}}
-{{- range $controller, $args := . -}}
-{{- if not (hasKey $prefixed $controller) -}}
-{{- fail (printf "ha-sidecar.sidecar has extraArgs for %q: choose from %s" $controller (keys $prefixed | sortAlpha | join ", ")) -}}
-{{- end -}}
-{{- range $arg := include "ha-sidecar.joinedArgs" ($args | default list | compact) | fromJsonArray -}}
-{{- $arg = regexReplaceAll "^--?workers=" $arg "--worker-threads=" -}}
-{{- $arg = regexReplaceAll "^--?resize-timeout=" $arg "--timeout=" -}}
-{{- $flag := regexFind "^[^=]*" $arg | trimAll "-" -}}
-{{- if has $flag (get $prefixed $controller) -}}
-{{- $translated = append $translated (regexReplaceAll "^--?" $arg (printf "--%s-" $controller)) -}}
-{{- else if not (regexMatch $ofProcess (replace "_" "-" $flag)) -}}
-{{- $translated = append $translated $arg -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-{{- toJson $translated -}}
-{{- end -}}
-
 {{/* Puts the parent's .args into .values. The flags that roles and probes depend on become values. The others come
-before sidecar.extraArgs, unless the user has the same flag there. Of a repeated flag the last one counts, but gates add up. */}}
+before sidecar.extraArgs, unless the user has the same flag there, or one that it would override.
+Of a repeated flag the last one counts, but gates add up. */}}
 {{- define "ha-sidecar.takeParentArgs" -}}
 {{- $values := .values -}}
 {{- $ofUser := $values.sidecar.extraArgs | default list -}}
+{{- $replaced := list -}}
+{{- range include "ha-sidecar.joinedArgs" $ofUser | fromJsonArray -}}
+{{- $flag := include "ha-sidecar.nameOfFlag" . -}}
+{{- $replaced = concat $replaced (list $flag) (get $.tables.replacedByUserFlag $flag | default list) -}}
+{{- end -}}
 {{- $controllers := list -}}
 {{- $others := dict -}}
 {{- if kindIs "invalid" $values.provisioner.capacityOwnerLevel -}}
 {{- $_ := set $values.provisioner "capacityOwnerLevel" 1 -}}
 {{- end -}}
-{{- range $arg := compact .args -}}
-{{- $flag := regexFind "^[^=]*" $arg | trimAll "-" -}}
-{{- $value := ternary (regexReplaceAll "^[^=]*=" $arg "") "true" (contains "=" $arg) -}}
+{{- range $arg := .args -}}
+{{- $flag := include "ha-sidecar.nameOfFlag" $arg -}}
+{{- $value := include "ha-sidecar.valueOfFlag" $arg -}}
 {{- $isOn := has (lower $value) (list "1" "t" "true") -}}
-{{- /* The user's --timeout must also replace --provisioner-timeout, which would win over it. */ -}}
-{{- $shared := regexReplaceAll "^(provisioner|attacher|resizer|snapshotter)-(timeout|worker-threads|retry-.*|default-fstype)$" $flag "${2}" -}}
-{{- $overriddenBy := printf "%s|%s" (regexQuoteMeta $flag) (regexQuoteMeta $shared) -}}
 {{- if regexMatch "%!|<nil>" $arg -}}
 {{- fail (printf "ha-sidecar.sidecar has the flag %s, whose value is missing or has another type: write it with print, and leave out a flag without a value" $arg) -}}
 {{- else if eq $flag "require-proof" -}}
@@ -158,7 +135,7 @@ before sidecar.extraArgs, unless the user has the same flag there. Of a repeated
 {{- $_ := set $values.provisioner.nodeDeployment "enabled" $isOn -}}
 {{- else if eq $flag "http-endpoint" -}}
 {{- if eq (int $values.sidecar.httpPort) 8080 }}{{ $_ := set $values.sidecar "httpPort" (regexFind "[0-9]+$" $value | int) }}{{ end -}}
-{{- else if or (hasSuffix "feature-gates" $flag) (not (regexMatch (printf "(^| )--?(%s)([= ]|$)" $overriddenBy) (join " " $ofUser))) -}}
+{{- else if or (hasSuffix "feature-gates" $flag) (not (has $flag $replaced)) -}}
 {{- if and (hasSuffix "feature-gates" $flag) (hasKey $others $flag) }}{{ $arg = printf "%s,%s" (get $others $flag) $value }}{{ end -}}
 {{- $_ := set $others $flag $arg -}}
 {{- end -}}
