@@ -13,8 +13,13 @@ import (
 // ofChartValues are the flags that the user of a driver's chart sets by values.
 var ofChartValues = []string{"failover-mode", "fence", "failover-scope", "require-proof", "v"}
 
+// includeIndent begins each line of the include's arguments.
+const includeIndent = "      "
+
 const includeTemplate = `{{- if .Values.haSidecar.enabled }}
-{{- include "ha-sidecar.sidecar" (dict %s) | nindent 8 }}
+{{- include "ha-sidecar.sidecar" (dict
+      %s
+    ) | nindent 8 }}
 {{- else }}
 # ... the containers %s ...
 {{- end }}
@@ -38,7 +43,7 @@ func (p *plan) includeText() (string, error) {
 		return "", errors.New("the sidecars mount their socket with a subPathExpr, which ha-sidecar's chart cannot repeat; use subPath, or another output")
 	}
 
-	securityContext, err := json.Marshal(p.securityContext())
+	securityContext, err := json.MarshalIndent(p.securityContext(), includeIndent, "  ")
 	if err != nil {
 		return "", fmt.Errorf("writing the security context: %w", err)
 	}
@@ -61,9 +66,14 @@ func (p *plan) includeText() (string, error) {
 	if p.roleThatPatchesPods() != "" {
 		arguments = append(arguments, `"patchesPods" true`)
 	}
-	arguments = append(arguments, `"args" (list `+strings.Join(p.quotedArgsForChart(), " ")+")")
 
-	return fmt.Sprintf(includeTemplate, strings.Join(arguments, " "), names(p.replaced)), nil
+	arguments = append(arguments, `"args" (list`)
+	for _, arg := range p.quotedArgsForChart() {
+		arguments = append(arguments, "  "+arg)
+	}
+	arguments = append(arguments, ")")
+
+	return fmt.Sprintf(includeTemplate, strings.Join(arguments, "\n"+includeIndent), names(p.replaced)), nil
 }
 
 func (p *plan) quotedArgsForChart() (quoted []string) {

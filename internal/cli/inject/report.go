@@ -29,17 +29,16 @@ func (p *plan) reportText() string {
 		}
 	}
 
+	changes, steps := p.describeEdits(), p.describeSteps()
 	if p.options.output == outputInclude {
-		section("Warnings:", p.warnOfOldProvisioner())
-		section("Notes:", p.notes)
-		section("Next:", p.describeIncludeSteps())
-		return out.String()
+		// The include changes no manifest. The maintainer of the chart does that.
+		changes, steps = nil, p.describeIncludeSteps()
 	}
 
-	section("Changes to the manifests of "+p.driver+":", p.describeEdits())
+	section("Changes to the manifests of "+p.driver+":", changes)
 	section("Warnings:", p.describeWarnings())
 	section("Notes:", slices.Concat(p.notes, p.describeLimits()))
-	section("Next:", p.describeSteps())
+	section("Next:", steps)
 	return out.String()
 }
 
@@ -85,7 +84,11 @@ func (p *plan) describeLimits() (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s has one replica, which cannot move pods if its own node dies. %s", p.target, p.adviseOnReplicas()))
 	}
 	if p.flags.valueOr("fence", "none") == "none" {
-		lines = append(lines, "Without --fence, pods leave a dead node only once its machine is known to be off.")
+		setting := "--fence"
+		if p.options.output == outputInclude {
+			setting = "haSidecar.failover.fence"
+		}
+		lines = append(lines, "Without "+setting+", pods leave a dead node only once its machine is known to be off.")
 	}
 	return lines
 }
