@@ -53,13 +53,20 @@ func (e *UsageError) Unwrap() error { return e.Err }
 
 // Main runs a command line and returns the exit code. An error is printed as one line on stderr.
 func Main(ctx context.Context, args []string, stdout, stderr io.Writer) int {
-	cmd := newCommand(ctx)
+	opts := NewOptions()
+	cmd := newCommand(ctx, opts)
 	cmd.SetArgs(twoDashes(cmd.Flags(), args))
 	cmd.SetOut(stdout)
 	cmd.SetErr(stderr)
 
 	ran, err := cmd.ExecuteContextC(ctx)
 	logs.FlushLogs()
+
+	// The chart's image test runs the sidecar's flags with --help, which every version has. It must fail if the
+	// container would, so a wrong value counts as much as an unknown flag.
+	if err == nil && ran == cmd && cmd.Flags().Changed("help") {
+		err = opts.check()
+	}
 
 	var usage *UsageError
 	switch {
@@ -76,7 +83,7 @@ func Main(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	}
 }
 
-func newCommand(ctx context.Context) *cobra.Command {
+func newCommand(ctx context.Context, opts *Options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ha-sidecar",
 		Short: "Provision and attach a CSI driver's volumes, watch their health, and move pods off failed storage",
@@ -89,7 +96,7 @@ func newCommand(ctx context.Context) *cobra.Command {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
-	runControllers(cmd, NewOptions())
+	runControllers(cmd, opts)
 	cmd.SetVersionTemplate("{{.Version}}\n")
 
 	cmd.AddCommand(statuscmd.New(), confirmoff.NewCommand(), newVersionCommand(), newNodeMonitorCommand(), newClusterCommand(), newCleanupCommand())

@@ -233,7 +233,7 @@ func TestHelp(t *testing.T) {
 	if code != exitOK || stderr != "" || !strings.Contains(stdout, "Main flags:\n      --csi-address") {
 		t.Errorf("%d, %q, %q", code, stdout, stderr)
 	}
-	newCommand(t.Context()).Flags().VisitAll(func(f *pflag.Flag) {
+	newCommand(t.Context(), NewOptions()).Flags().VisitAll(func(f *pflag.Flag) {
 		if n := len(regexp.MustCompile(`(?m)^ +(-., )?--`+f.Name+`(\[=true\|false\])? `).FindAllString(stdout, -1)); n != 1 && !f.Hidden {
 			t.Errorf("--%s is listed %d times", f.Name, n)
 		}

@@ -58,6 +58,11 @@ func CheckArgs(args []string) error {
 	if err := fs.Parse(args); err != nil {
 		return &UsageError{err}
 	}
+	return o.check()
+}
+
+// check returns the error with which the sidecar would refuse these options, or nil. It starts nothing.
+func (o *Options) check() error {
 	if err := errors.Join(append(o.Validate(), logsapi.Validate(o.Logs, nil, nil).ToAggregate())...); err != nil {
 		return &UsageError{err}
 	}

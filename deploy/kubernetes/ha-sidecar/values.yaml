@@ -199,7 +199,7 @@ deployment:
     enabled: true
     # -- How long the pull may take. Keep it below Helm's --timeout.
     timeoutSeconds: 180
-    # -- The flags that the image must know. inject sets them.
+    # -- The flags that the image must accept. inject sets them.
     args: []
   # -- The namespace of the pod that has the container. The chart refuses to be installed in another. Empty: any.
   namespace: ""

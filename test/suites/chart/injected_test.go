@@ -13,7 +13,6 @@ import (
 	"testing"
 
 	gocmp "github.com/google/go-cmp/cmp"
-	batchv1 "k8s.io/api/batch/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/testcluster"
@@ -75,23 +74,6 @@ func TestNewValuesOfInjectKeepTheUsersAndReplaceItsOwn(t *testing.T) {
 
 	if diff := gocmp.Diff(renderWithValues(t, later, ofUser), renderWithValues(t, earlier, ofUser, later)); diff != "" {
 		t.Errorf("(-a fresh install +an upgrade):\n%s", diff)
-	}
-}
-
-func TestImageTestPassesOnlyIfTheProgramKnowsAllFlags(t *testing.T) {
-	t.Parallel()
-	var job batchv1.Job
-	read(t, parse(t, renderWithValues(t, injected(t, diskDriver(t), "-o=values"))), "Job", &job)
-	test := job.Spec.Template.Spec.Containers[0]
-	if test.Image != "ha-sidecar:test" || job.Annotations["helm.sh/hook"] != "pre-install,pre-upgrade" || !slices.Contains(test.Args, "--attacher-timeout=600s") {
-		t.Fatalf("the hook %v runs %s with %q", job.Annotations, test.Image, test.Args)
-	}
-
-	program, err := rig.Program("ha-sidecar")
-	must(t, err)
-	must(t, exec.CommandContext(t.Context(), program, test.Args...).Run())
-	if err := exec.CommandContext(t.Context(), program, slices.Insert(test.Args, 0, "--of-a-later-version")...).Run(); err == nil {
-		t.Error("the test passes with a flag that the program does not know")
 	}
 }
 

@@ -49,7 +49,7 @@ spec:
         - name: image-test
           image: {{ $image }}
           imagePullPolicy: {{ .Values.sidecar.image.pullPolicy }}
-          # With --help, ha-sidecar reads its flags and exits.
+          # With --help, ha-sidecar checks its flags and exits.
           args: {{ append $args "--help" | toJson }}
           resources: {{ toJson .Values.sidecar.resources }}
           terminationMessagePolicy: FallbackToLogsOnError
