@@ -23,6 +23,45 @@ come from the values, with the tolerations that most drivers have. */}}
 {{- dict "nodeSelector" $selector "tolerations" ($pod.tolerations | default list) "imagePullSecrets" ($pod.imagePullSecrets | default list) | toJson -}}
 {{- end -}}
 
+{{/* The driver's tolerations without those that admit a dead node, as JSON. A node stays Ready for about 50 s after it
+has died. Kubernetes then evicts the test's pod at once, and its replacement gets another node. */}}
+{{- define "ha-sidecar.imageTestTolerations" -}}
+{{- $notReady := list "node.kubernetes.io/not-ready" "node.kubernetes.io/unreachable" -}}
+{{- $ofDeadNode := concat $notReady (list "node.kubernetes.io/out-of-service" "node.cloudprovider.kubernetes.io/shutdown") -}}
+
+{{- /* These come first, because Kubernetes uses the first toleration that matches. */ -}}
+{{- $tolerations := list -}}
+{{- range $notReady -}}
+{{- $tolerations = append $tolerations (dict "key" . "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" 0) -}}
+{{- end -}}
+
+{{- range $toleration := (include "ha-sidecar.driverPlacement" . | fromJson).tolerations -}}
+{{- $candidates := list $toleration -}}
+{{- /* A toleration without a key admits every node. The taints that the driver needs to tolerate take its place. */ -}}
+{{- if not $toleration.key -}}
+{{- $nodes := include "ha-sidecar.nodesOfDriver" $ | fromJsonArray -}}
+{{- if $nodes }}{{ $candidates = list }}{{ end -}}
+{{- range $nodes -}}
+{{- range .taints }}{{ $candidates = append $candidates (dict "key" .key "operator" "Exists" "effect" .effect) }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- range $candidates }}{{ if not (has .key $ofDeadNode) }}{{ $tolerations = append $tolerations . }}{{ end }}{{ end -}}
+{{- end -}}
+{{- uniq $tolerations | toJson -}}
+{{- end -}}
+
+{{/* The specs of up to 10 Nodes with a Ready pod of the driver, as JSON. There are none without rbac.create, because
+Helm fails if its user may not read a Node. A user who may create our roles has that right. */}}
+{{- define "ha-sidecar.nodesOfDriver" -}}
+{{- $specs := list -}}
+{{- if .Values.rbac.create -}}
+{{- range include "ha-sidecar.readyPodsOfDriver" . | fromJsonArray | chunk 10 | first -}}
+{{- with lookup "v1" "Node" "" .nodeName }}{{ $specs = append $specs (.spec | default dict) }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- toJson $specs -}}
+{{- end -}}
+
 {{/* "true" if a container already runs .image with all of .args. That leaves nothing to test, and the release must
 then go through: it may bring the roles that this container waits for. */}}
 {{- define "ha-sidecar.imageRuns" -}}

@@ -17,7 +17,8 @@ metadata:
   {{- include "ha-sidecar.hookMetadata" (dict "root" . "annotations" $annotations) | nindent 2 }}
 spec:
   activeDeadlineSeconds: {{ $test.timeoutSeconds | default 180 | int64 }}
-  backoffLimit: 0
+  # The first pod may get a node that has died, but is still Ready.
+  backoffLimit: 1
   ttlSecondsAfterFinished: 3600
   template:
     metadata:
@@ -26,14 +27,16 @@ spec:
         {{- include "ha-sidecar.userLabels" (dict "root" . "labels" (dict "sidecar.istio.io/inject" "false")) | nindent 8 }}
     spec:
       restartPolicy: Never
+      # No kubelet on a dead node would confirm the deletion, and the Job ends only once its pods are gone.
+      terminationGracePeriodSeconds: 0
       automountServiceAccountToken: false
       {{- $placement := include "ha-sidecar.driverPlacement" . | fromJson }}
       nodeSelector: {{ toJson $placement.nodeSelector }}
-      tolerations: {{ toJson $placement.tolerations }}
+      tolerations: {{ include "ha-sidecar.imageTestTolerations" . }}
       {{- with $driverPods }}
       # The account may have pull secrets.
       serviceAccountName: {{ include "ha-sidecar.serviceAccountName" $ }}
-      # The driver's tolerations may also admit a dead node.
+      # The driver's next pod will probably run on one of these nodes.
       affinity:
         nodeAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
