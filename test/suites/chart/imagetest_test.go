@@ -37,6 +37,22 @@ func TestImageTestPassesOnlyIfTheProgramAcceptsAllFlags(t *testing.T) {
 	}
 }
 
+func TestImageTestHasThePullSecretsOfTheChartAndOfTheDriver(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ ofChart, ofDriver, want string }{
+		{`[{"name":"a"}]`, `[]`, "[{a}]"},
+		{`null`, `[{"name":"b"}]`, "[{b}]"},
+		{`[{"name":"a"},{"name":"b"}]`, `[{"name":"b"}]`, "[{a} {b}]"},
+		{`[]`, `null`, "[]"},
+	} {
+		var job batchv1.Job
+		read(t, render(t, path(t), injectedValues("imagePullSecrets="+c.ofChart, "deployment.imagePullSecrets="+c.ofDriver)...), "Job", &job)
+		if got := fmt.Sprint(job.Spec.Template.Spec.ImagePullSecrets); got != c.want {
+			t.Errorf("with %s and %s, the Job has %s, want %s", c.ofChart, c.ofDriver, got, c.want)
+		}
+	}
+}
+
 // No kubelet runs here, so the test writes the status of the nodes and pods.
 func TestImageTestLeavesANodeThatHasJustDied(t *testing.T) {
 	started, err := testcluster.Start(t.Context(), testcluster.Config{})

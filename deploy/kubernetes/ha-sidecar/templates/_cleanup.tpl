@@ -54,7 +54,7 @@ true
 {{- $fields := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "hostNetwork" -}}
 {{- if not (or .Values.deployment.create (include "ha-sidecar.cluster" .)) -}}
 {{- $driver := include "ha-sidecar.driverPlacement" . | fromJson -}}
-{{- $secrets := concat (.Values.imagePullSecrets | default list) (.Values.deployment.imagePullSecrets | default list) $driver.imagePullSecrets -}}
+{{- $secrets := concat (include "ha-sidecar.pullSecrets" . | fromJsonArray) $driver.imagePullSecrets -}}
 {{- $fields = set $driver "imagePullSecrets" (uniq $secrets) -}}
 {{- end -}}
 {{- toJson $fields -}}

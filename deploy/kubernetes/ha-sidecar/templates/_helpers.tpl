@@ -282,6 +282,11 @@ volumeMounts:
 {{- end }}
 {{- end -}}
 
+{{/* The pull secrets of the pods that this chart runs beside a driver's own, as JSON: the user's, and the driver's. */}}
+{{- define "ha-sidecar.pullSecrets" -}}
+{{- concat (.Values.imagePullSecrets | default list) (.Values.deployment.imagePullSecrets | default list) | uniq | toJson -}}
+{{- end -}}
+
 {{- define "ha-sidecar.httpArg" -}}
 --http-endpoint={{ if .Values.listenOnPodIP }}[$(POD_IP)]{{ end }}:{{ .Values.sidecar.httpPort }}
 {{- end -}}

@@ -44,8 +44,7 @@ spec:
             - {weight: 100, preference: {matchFields: [{key: metadata.name, operator: In, values: [{{ quote .nodeName }}]}]}}
             {{- end }}
       {{- end }}
-      {{- with .Values.deployment.imagePullSecrets }}
-      # Only those that the driver's pod has too.
+      {{- with include "ha-sidecar.pullSecrets" . | fromJsonArray }}
       imagePullSecrets: {{ toJson . }}
       {{- end }}
       containers:

@@ -38,7 +38,7 @@ spec:
       {{- with include "ha-sidecar.priorityClassName" . }}
       priorityClassName: {{ . }}
       {{- end }}
-      {{- with concat (.Values.imagePullSecrets | default list) (.Values.deployment.imagePullSecrets | default list) | uniq }}
+      {{- with include "ha-sidecar.pullSecrets" . | fromJsonArray }}
       imagePullSecrets:
         {{- toYaml . | nindent 8 }}
       {{- end }}
