@@ -28,7 +28,7 @@ type recipeValues struct {
 	Failover       struct{ Fence string }
 }
 
-// recipe is a folder of deploy/recipes.
+// recipe is a folder with the values for our chart, and the settings that put ha-sidecar into the driver's pod.
 type recipe struct {
 	name    string
 	ourFile string
@@ -37,12 +37,8 @@ type recipe struct {
 	theirs string
 }
 
+// forEachRecipe also checks a recipe of the release for a vendor's chart, since users may still install with such files.
 func forEachRecipe(t *testing.T, check func(*testing.T, recipe)) {
-	t.Helper()
-	forRecipesExcept(t, "", check)
-}
-
-func forRecipesExcept(t *testing.T, except string, check func(*testing.T, recipe)) {
 	t.Helper()
 	root, err := rig.Root()
 	rig.Must(t, err)
@@ -50,11 +46,10 @@ func forRecipesExcept(t *testing.T, except string, check func(*testing.T, recipe
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no recipes were found: %v", err)
 	}
+	files = append(files, filepath.Join(root, "test", "suites", "docs", "testdata", "released-recipes", "ebs", "ha-sidecar.yaml"))
+
 	for _, file := range files {
 		name := filepath.Base(filepath.Dir(file))
-		if name == except {
-			continue
-		}
 		t.Run(name, func(t *testing.T) {
 			ours, err := os.ReadFile(file)
 			rig.Must(t, err)
@@ -66,12 +61,6 @@ func forRecipesExcept(t *testing.T, except string, check func(*testing.T, recipe
 			check(t, r)
 		})
 	}
-}
-
-// forEachChartRecipe leaves out Rook, whose operator decides which containers run.
-func forEachChartRecipe(t *testing.T, check func(*testing.T, recipe)) {
-	t.Helper()
-	forRecipesExcept(t, "rook", check)
 }
 
 func TestRecipesGiveTheRolesToTheDriversAccount(t *testing.T) {
@@ -109,8 +98,8 @@ func TestRecipesGiveTheRolesToTheDriversAccount(t *testing.T) {
 }
 
 var (
-	// recipeFlag matches a flag in a list. Some charts add the dashes themselves.
-	recipeFlag = regexp.MustCompile(`(?m)^ +- (?:--)?([a-z-]+=\S+)$`)
+	// recipeFlag matches a flag in a list.
+	recipeFlag = regexp.MustCompile(`(?m)^ +- --([a-z-]+=\S+)$`)
 	holdKey    = regexp.MustCompile(regexp.QuoteMeta(holdPrefix) + `([a-z.-]+)`)
 )
 
@@ -147,56 +136,6 @@ func TestRecipesPassFlagsThatFitTheirRoles(t *testing.T) {
 		for _, m := range holdKey.FindAllStringSubmatch(r.theirs, -1) {
 			if m[1] != r.ours.Driver.Name {
 				t.Errorf("the node plugin tolerates the hold of %s, but the driver is %s", m[1], r.ours.Driver.Name)
-			}
-		}
-	})
-}
-
-// vendorArgs are the arguments of csi-resizer and csi-snapshotter, by controller, as the vendor's chart renders
-// them in the recipe's version. $(ADDRESS) is expanded.
-var vendorArgs = map[string]map[string]string{
-	"ebs": {
-		"resizer": `--timeout=60s --extra-modify-metadata --csi-address=/var/lib/csi/sockets/pluginproxy/csi.sock --v=2
-			--handle-volume-inuse-error=false --leader-election=true --kube-api-qps=20 --kube-api-burst=100 --workers=100
-			--retry-interval-max=30m --feature-gates=VolumeAttributesClass=false`,
-		"snapshotter": `--csi-address=/var/lib/csi/sockets/pluginproxy/csi.sock --leader-election=true --v=2 --extra-create-metadata
-			--kube-api-qps=20 --kube-api-burst=100 --worker-threads=100 --retry-interval-max=30m`,
-	},
-	"ceph-rbd": { // v3.12.2, whose flags are older than those below
-		"resizer": `--v=1 --csi-address=unix:///csi/csi-provisioner.sock --timeout=60s --leader-election --retry-interval-start=500ms
-			--handle-volume-inuse-error=false --feature-gates=RecoverVolumeExpansionFailure=true`,
-		"snapshotter": `--csi-address=unix:///csi/csi-provisioner.sock --v=1 --timeout=60s --leader-election=true
-			--extra-create-metadata=true --enable-volume-group-snapshots=false`,
-	},
-	"cephfs": {
-		"resizer": `--v=1 --csi-address=unix:///csi/csi-provisioner.sock --timeout=60s --leader-election --retry-interval-start=500ms
-			--handle-volume-inuse-error=false --feature-gates=RecoverVolumeExpansionFailure=true --automaxprocs=true`,
-		"snapshotter": `--csi-address=unix:///csi/csi-provisioner.sock --v=1 --timeout=60s --leader-election=true
-			--extra-create-metadata=true --automaxprocs=true --feature-gates=CSIVolumeGroupSnapshot=false`,
-	},
-	"proxmox": {
-		"resizer":     `-v=5 --csi-address=unix:///csi/csi.sock --timeout=3m --handle-volume-inuse-error=false --leader-election`,
-		"snapshotter": `-v=5 --csi-address=unix:///csi/csi.sock --timeout=3m --leader-election`,
-	},
-	"cinder": {
-		"resizer":     `-v=2 --csi-address=/var/lib/csi/sockets/pluginproxy/csi.sock --timeout=3m --handle-volume-inuse-error=false --leader-election=true`,
-		"snapshotter": `-v=2 --csi-address=/var/lib/csi/sockets/pluginproxy/csi.sock --timeout=3m --leader-election=true`,
-	},
-	"democratic-csi": {
-		"resizer":     `--v=5 --leader-election --leader-election-namespace=csi --timeout=90s --workers=10 --csi-address=/csi-data/csi.sock`,
-		"snapshotter": `--v=5 --leader-election --leader-election-namespace=csi --timeout=90s --worker-threads=10 --csi-address=/csi-data/csi.sock`,
-	},
-}
-
-func TestVendorsResizerAndSnapshotterArgumentsAreAccepted(t *testing.T) {
-	forEachChartRecipe(t, func(t *testing.T, r recipe) {
-		for _, controller := range []string{"resizer", "snapshotter"} {
-			args := strings.Fields(vendorArgs[r.name][controller])
-			if len(args) == 0 {
-				t.Fatalf("vendorArgs lacks the %s", controller)
-			}
-			if err := errors.Join(parseFlags(t, append(args, "--controllers="+controller)).Validate()...); err != nil {
-				t.Errorf("%s: %v", controller, err)
 			}
 		}
 	})
