@@ -32,10 +32,10 @@ RUN azure=/usr/lib/python3/dist-packages/azure used='common core identity profil
  && echo "re|-4.0|$azure|(?!$(printf '%s/|' $used)/)" >/usr/share/python3/bcep/azure
 
 # fence-agents depends on what Redfish, Proxmox and AWS need. The other packages are for IPMI, for power
-# strips (SSH, SNMP), and for GCE, OpenStack and Azure. ssh refuses a user that is not in /etc/passwd.
+# strips (SSH, SNMP, Telnet), and for GCE, OpenStack and Azure. ssh refuses a user that is not in /etc/passwd.
 RUN apt-get update -qq \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-      ca-certificates fence-agents ipmitool openssh-client snmp \
+      ca-certificates fence-agents inetutils-telnet ipmitool openssh-client snmp \
       python3-socks python3-novaclient python3-keystoneauth1 python3-yaml python3-azure \
  && apt-get clean \
  && rm -rf /var/lib/apt/lists/* \
@@ -52,6 +52,7 @@ USER 65532:65532
 RUN /ha-sidecar version | grep "linux/$(dpkg --print-architecture)" \
  && test -x /ha-sidecar-agent \
  && ipmitool -V \
+ && /usr/bin/telnet --version \
  && fence_ipmilan -o metadata | grep -o '<resource-agent name="fence_ipmilan"' \
  && fence_redfish -o metadata | grep -o '<resource-agent name="fence_redfish"' \
  && python3 -c 'import boto3, googleapiclient.discovery, socks, google.oauth2.service_account, novaclient.client, keystoneauth1.loading, yaml' \
