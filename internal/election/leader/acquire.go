@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -26,29 +27,70 @@ func (e *Elector) acquire(ctx context.Context, pending []*watchedLock) error {
 				return nil
 			}
 		}
-		if restored := l.restore.err(); restored != nil {
-			return restored
+		if fatal := l.fatalError(); fatal != nil {
+			return fatal
 		}
-		if denied := l.permanentRefusal(); denied != nil {
-			return denied
+
+		// The lease was free a moment ago. To wait for it now would keep the earlier ones from their sidecars.
+		if holder := l.unexpiredHolder(); holder != "" && l != e.locks[0] {
+			return fmt.Errorf("%s has just acquired lease %s/%s, so the other leases are given back to their sidecars", holder, l.ns, l.name)
 		}
+
 		logFailure(ctx, l, err)
 		for _, later := range pending[1:] {
 			logFailure(ctx, later, later.observe(ctx))
 		}
+
 		pause := e.cfg.RetryPeriod
 		if err == nil {
 			pause = min(pause, l.freeAt.Sub(e.cfg.Clock.Now()))
 		}
-		select {
-		case <-e.timers().After(pause):
-		case name := <-e.lost:
-			return fmt.Errorf("%w: lease %s/%s while waiting for %s", ErrLost, l.ns, name, l.name)
-		case <-ctx.Done():
-			return nil
+		if err := e.pause(ctx, pause); err != nil || ctx.Err() != nil {
+			return err
 		}
 	}
 }
+
+// awaitReplaced returns once the leases of all replaced sidecars are free, or ctx has ended. The process acts only with
+// all of them. If it took some and waited for the others, neither it nor their sidecars would work.
+func (e *Elector) awaitReplaced(ctx context.Context) error {
+	for {
+		var wait time.Duration
+		for _, l := range e.locks[1:] {
+			err := l.observe(ctx)
+			if fatal := l.fatalError(); fatal != nil {
+				return fatal
+			}
+
+			logFailure(ctx, l, err)
+			if err != nil {
+				wait = e.cfg.RetryPeriod
+			}
+			wait = max(wait, l.freeAt.Sub(e.cfg.Clock.Now()))
+		}
+		if wait == 0 {
+			return nil
+		}
+
+		if err := e.pause(ctx, min(wait, e.cfg.RetryPeriod)); err != nil || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+// pause waits between two attempts. It fails if a lease that is held already is lost meanwhile.
+func (e *Elector) pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-e.timers().After(d):
+	case name := <-e.lost:
+		return fmt.Errorf("%w: lease %s/%s, while waiting for the others", ErrLost, e.cfg.Namespace, name)
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+// fatalError returns why no further attempt can acquire the lease, or nil.
+func (l *watchedLock) fatalError() error { return cmp.Or(l.restore.err(), l.permanentRefusal()) }
 
 // logFailure ignores a race that another candidate has won.
 func logFailure(ctx context.Context, l *watchedLock, err error) {

@@ -213,6 +213,48 @@ func TestBlockersAreTheLeasesOfSidecarsThatStay(t *testing.T) {
 	})
 }
 
+func TestSidecarsKeepTheirLeasesWhileOneOfThemStays(t *testing.T) {
+	for _, kept := range fourLeases[1:] {
+		synctest.Test(t, func(t *testing.T) {
+			s := newServer()
+			s.give(kept, "upstream", 3600)
+			r := s.start(t, "ours", fourLeases...)
+			time.Sleep(3 * duration)
+			for _, name := range fourLeases[1:] {
+				if s.holder(name) == "ours" {
+					t.Errorf("lease %s is taken although a sidecar keeps %s", name, kept)
+				}
+			}
+
+			s.give(kept, "", 1)
+			<-r.leads
+			_ = r.end()
+		})
+	}
+}
+
+func TestLeasesAreGivenBackIfASidecarWinsOneOfThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer()
+		connection := &link{server: s}
+		connection.on(func(_ context.Context, verb, name string) error {
+			if verb == "create" && name == "attacher" {
+				s.give(name, "upstream", 3600)
+			}
+			return nil
+		})
+		r := s.startWith(t, config(connection, "ours", fourLeases...), func(context.Context) error { return nil })
+
+		time.Sleep(duration)
+		if holder := s.holder("provisioner"); holder != "" {
+			t.Errorf("the provisioner's lease is held by %s, who does not provision", holder)
+		}
+		if err := r.end(); err == nil {
+			t.Error("the election has ended without an error, so the process would not restart")
+		}
+	})
+}
+
 func TestLosingARaceIsNotLoggedAsAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, l := newServer(), &link{}

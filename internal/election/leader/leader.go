@@ -2,8 +2,9 @@
 // them are still held.
 //
 // ha-sidecar's own lease is acquired first, then those of the sidecars it replaces, so that an old
-// sidecar can never act beside it. All are watched from the start, so that the leases of a dead leader
-// expire together, not one after another. Once a lease is acquired, client-go renews and releases it.
+// sidecar can never act beside it. It takes none of those until all are free, so that sidecars which stay keep
+// working. All are watched from the start, so that the leases of a dead leader expire together, not one after
+// another. Once a lease is acquired, client-go renews and releases it.
 package leader
 
 import (
@@ -160,6 +161,11 @@ func (e *Elector) Run(ctx context.Context, lead Lead) error {
 	defer stop()
 
 	for i, l := range e.locks {
+		if i == 1 {
+			if err := e.awaitReplaced(ctx); err != nil || ctx.Err() != nil {
+				return err
+			}
+		}
 		if err := e.acquire(ctx, e.locks[i:]); err != nil || !l.wasHeld() {
 			return err
 		}
