@@ -91,7 +91,7 @@ func dialProblem(path string, err error) *Problem {
 	case errors.Is(err, fs.ErrPermission):
 		return &Problem{
 			What: "the socket " + path + " may not be opened by this user",
-			Do:   "run both containers with the same user or group, or loosen the socket's mode",
+			Do:   "run both containers with the same user or group, or loosen the socket's mode; most drivers run as root, and then this container needs runAsUser: 0",
 			Err:  err,
 		}
 	default:

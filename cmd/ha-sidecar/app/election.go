@@ -11,7 +11,6 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/pflag"
 	coordinationv1 "k8s.io/api/coordination/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/tools/leaderelection"
 
@@ -196,16 +195,7 @@ func (c *controllers) statement(o *Options) coverage.Statement {
 
 // lead waits for the leases and runs the controllers under them.
 func (p *process) lead(ctx context.Context, tasks []task) error {
-	led := false
-	err := p.elect.Run(ctx, func(ctx, held context.Context) error {
-		led = true
+	return p.elect.Run(ctx, func(ctx, held context.Context) error {
 		return runTasks(ctx, held, p.opts.DrainTimeout, tasks)
 	})
-
-	leaseRefused := !led && apierrors.IsForbidden(err)
-	if leaseRefused && p.driver != nil {
-		// The roles name the leases, which are named after the driver.
-		return fmt.Errorf("%w; the driver calls itself %s: with the chart, driver.name must be the same", err, p.driver.Name())
-	}
-	return err
 }

@@ -2,10 +2,12 @@ package app
 
 import (
 	"context"
+	"os"
 	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/klog/v2"
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
@@ -15,13 +17,20 @@ import (
 // checkTimeout lets a report arrive even if the API server does not answer.
 const checkTimeout = 10 * time.Second
 
+const (
+	// readyPoll is how often awaitRights looks at results that are in memory.
+	readyPoll = 50 * time.Millisecond
+	// manifestDelay spares an ordinary start the reviews of all rights.
+	manifestDelay = 3 * time.Second
+)
+
 // denialsInterval is the time between the leader's own checks of its permissions, each of which takes dozens of requests.
 const denialsInterval = 10 * time.Minute
 
-// watchRights lets /readyz name the rights without which a controller beside a driver cannot work.
+// watchRights checks the rights without which a controller beside a driver cannot work, for /readyz and awaitRights.
 func (p *process) watchRights(group *runner.Group, d deps) {
-	if p.opts.endpoint() == "" {
-		return
+	if p.opts.endpoint() == "" && !p.opts.elects() {
+		return // there is neither a probe nor an election to hold back
 	}
 
 	var rights []permissions.Right
@@ -33,6 +42,48 @@ func (p *process) watchRights(group *runner.Group, d deps) {
 	}
 
 	group.Go("permissions", func(ctx context.Context) error { return p.rights.Run(ctx, d.clients.Reviews, d.namespace, rights) })
+}
+
+// awaitRights returns once the controllers beside a driver could work, or ctx has ended. A process that held the leases
+// before that would stop the upstream sidecars, and do none of their work. Meanwhile it prints the missing rights.
+func (p *process) awaitRights(ctx context.Context, d deps, c *controllers) {
+	rights := permissions.Leases(leaseNames(p.name(), p.enabled))
+	for _, need := range d.neededRights(p.enabled, c) {
+		rights = append(rights, need.Rights...)
+	}
+
+	var printed string
+	for patience := manifestDelay; ; patience = checkTimeout {
+		err := wait.PollUntilContextTimeout(ctx, readyPoll, patience, true, func(context.Context) (bool, error) {
+			return p.rights.Ready() == nil && p.caches.ready() == nil, nil
+		})
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+
+		printed = d.printMissingRights(ctx, rights, printed)
+	}
+}
+
+// printMissingRights prints their manifest unless it equals the last one, and returns it.
+func (d deps) printMissingRights(ctx context.Context, rights []permissions.Right, last string) string {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+
+	manifest, err := permissions.Manifest(ctx, d.clients.Reviews, d.namespace, rights)
+	if err != nil {
+		klog.FromContext(ctx).V(2).Info("Could not find out which rights are missing", "err", err)
+		return last
+	}
+
+	if manifest != "" && manifest != last {
+		// The chart's roles name the leases, which are named after the driver.
+		klog.FromContext(ctx).Error(nil, "ha-sidecar lacks rights, so it takes no Lease and is not ready. Apply the manifest that follows, as docs/sidecar/container.md shows",
+			"note", "the driver calls itself "+d.drivers.Name()+": with the chart, driver.name must be the same")
+		// The log would quote the lines. One write keeps other messages out of them.
+		_, _ = os.Stderr.WriteString(manifest)
+	}
+	return manifest
 }
 
 // denialsTask lets the gauges show a missing permission even if no user runs ha-sidecar status.

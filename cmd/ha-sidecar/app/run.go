@@ -201,6 +201,9 @@ func (p *process) main(ctx context.Context) (err error) {
 
 	group.Go("leader", func(ctx context.Context) error {
 		defer close(drained)
+		if p.driver != nil && p.opts.elects() {
+			p.awaitRights(ctx, d, built)
+		}
 		return p.lead(ctx, tasks)
 	})
 	return group.Wait()

@@ -3,7 +3,8 @@
 //
 // Each Right that a controller needs becomes one SelfSubjectAccessReview for each verb. If the API server denies one,
 // Check returns a Denial, which status shows as a problem, and which blocks the forecasts of the moves that need the
-// right. If the right is essential, Readiness also fails the readiness probe.
+// right. If the right is essential, Readiness also fails the readiness probe. Manifest returns the roles that grant
+// what is missing.
 package permissions
 
 import (
@@ -11,7 +12,6 @@ import (
 	"context"
 	"fmt"
 	"path"
-	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -19,6 +19,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -53,7 +54,7 @@ type Need struct {
 // Check returns one denial for each need that lacks a right. namespace is that of the process.
 func Check(ctx context.Context, client kubernetes.Interface, namespace string, needs []Need) (denials []Denial) {
 	for _, need := range needs {
-		missing, stops, err := findDenied(ctx, client, namespace, need.Rights)
+		missing, err := findDenied(ctx, client, namespace, need.Rights)
 		if err != nil {
 			return append(denials, Denial{Problem: status.Problem{
 				Code: status.MissingPermission, Message: fmt.Sprintf("ha-sidecar could not check its permissions: %v", err),
@@ -61,12 +62,15 @@ func Check(ctx context.Context, client kubernetes.Interface, namespace string, n
 			}})
 		}
 
-		if !need.ForMoves {
-			stops = nil
+		var stops []status.Way
+		if need.ForMoves {
+			for _, r := range missing {
+				stops = append(stops, waysThatNeed(r.right)...)
+			}
 		}
 		if len(missing) > 0 {
 			denials = append(denials, Denial{stops: stops, Problem: status.Problem{
-				Code: status.MissingPermission, Message: fmt.Sprintf("ha-sidecar may not %s (for %s)", strings.Join(missing, ", "), need.Purpose),
+				Code: status.MissingPermission, Message: fmt.Sprintf("ha-sidecar may not %s (for %s)", describe(missing), need.Purpose),
 				Remedy: cmp.Or(need.Remedy, Upgrade),
 			}})
 		}
@@ -74,10 +78,27 @@ func Check(ctx context.Context, client kubernetes.Interface, namespace string, n
 	return denials
 }
 
-// findDenied names the requests that the API server would deny, and returns the ways of moving a pod that need them.
-func findDenied(ctx context.Context, client kubernetes.Interface, namespace string, rights []Right) (names []string, stops []status.Way, err error) {
-	var requests []authorizationv1.ResourceAttributes
-	var ways [][]status.Way
+// request is one verb of a right.
+type request struct {
+	right      Right
+	attributes authorizationv1.ResourceAttributes
+}
+
+func (r request) String() string {
+	name := r.attributes.Verb + " " + path.Join(r.right.Resource, r.right.Name)
+	return move.Join(" in ", name, r.attributes.Namespace)
+}
+
+func describe(requests []request) string {
+	var names []string
+	for _, r := range requests {
+		names = append(names, r.String())
+	}
+	return strings.Join(names, ", ")
+}
+
+// requestsOf returns a request for each verb of the rights. namespace is that of the process.
+func requestsOf(namespace string, rights []Right) (requests []request) {
 	for _, r := range rights {
 		if r.Namespace == OwnNamespace {
 			r.Namespace = namespace
@@ -86,27 +107,36 @@ func findDenied(ctx context.Context, client kubernetes.Interface, namespace stri
 		resource, subresource, _ := strings.Cut(r.Resource, "/")
 		resource, group, _ := strings.Cut(resource, ".")
 		for verb := range strings.FieldsSeq(r.Verbs) {
-			requests = append(requests, authorizationv1.ResourceAttributes{Verb: verb, Group: group, Resource: resource, Subresource: subresource, Namespace: r.Namespace, Name: r.Name})
-			ways = append(ways, waysThatNeed(r))
-			names = append(names, strings.TrimSuffix(verb+" "+path.Join(r.Resource, r.Name)+" in "+r.Namespace, " in "))
+			attributes := authorizationv1.ResourceAttributes{Verb: verb, Group: group, Resource: resource, Subresource: subresource, Namespace: r.Namespace, Name: r.Name}
+			requests = append(requests, request{r, attributes})
 		}
 	}
+	return requests
+}
 
-	// Each allowed request is cleared from names and ways, so that only the denied ones remain.
+// findDenied returns the requests that the API server would deny.
+func findDenied(ctx context.Context, client kubernetes.Interface, namespace string, rights []Right) (denied []request, _ error) {
+	requests := requestsOf(namespace, rights)
+	allowed := make([]bool, len(requests))
+
 	var reviews errgroup.Group
 	reviews.SetLimit(reviewsAtOnce)
 	for i := range requests {
 		reviews.Go(func() error {
-			review := &authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &requests[i]}}
+			review := &authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &requests[i].attributes}}
 			answer, err := client.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, review, metav1.CreateOptions{})
-			if err == nil && answer.Status.Allowed {
-				names[i] = ""
-				ways[i] = nil
-			}
+			allowed[i] = err == nil && answer.Status.Allowed
 			return err
 		})
 	}
-	err = reviews.Wait()
+	if err := reviews.Wait(); err != nil {
+		return nil, err
+	}
 
-	return slices.DeleteFunc(names, func(name string) bool { return name == "" }), slices.Concat(ways...), err
+	for i, r := range requests {
+		if !allowed[i] {
+			denied = append(denied, r)
+		}
+	}
+	return denied, nil
 }

@@ -22,7 +22,7 @@ type Denial struct {
 // right counts as needed.
 func waysThatNeed(r Right) []status.Way {
 	switch r.Resource {
-	case "events", "nodes/status", "statefulsets.apps":
+	case "events", "nodes/status", "statefulsets.apps", "replicasets.apps":
 		return nil
 	case "pods/eviction", "poddisruptionbudgets.policy":
 		return []status.Way{status.Eviction}

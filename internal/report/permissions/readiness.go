@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -72,12 +71,12 @@ func checkEssential(ctx context.Context, client kubernetes.Interface, namespace 
 	ctx, cancel := context.WithTimeout(ctx, recheckInterval)
 	defer cancel()
 
-	missing, _, err := findDenied(ctx, client, namespace, rights)
+	missing, err := findDenied(ctx, client, namespace, rights)
 	switch {
 	case err != nil:
 		klog.FromContext(ctx).V(2).Info("Could not check the permissions", "err", err)
 	case len(missing) > 0:
-		return fmt.Errorf("ha-sidecar may not %s; %s", strings.Join(missing, ", "), Upgrade)
+		return fmt.Errorf("ha-sidecar may not %s; %s, or apply the manifest in this container's log", describe(missing), Upgrade)
 	}
 	return nil
 }

@@ -21,11 +21,12 @@ var Common = []Right{
 	{Resource: "csinodes.storage.k8s.io", Verbs: "get " + read},
 }
 
-// Leases returns the rights that the election needs. Only readiness checks them, so that a rollout does not go on
-// before the process exits.
-func Leases(names []string) (rights []Right) {
+// Leases returns the rights that the election needs. They are checked before it begins.
+func Leases(names []string) []Right {
+	const leases = "leases.coordination.k8s.io"
+	rights := []Right{{Resource: leases, Verbs: "create", Namespace: OwnNamespace, Essential: true}}
 	for _, name := range names {
-		rights = append(rights, Right{Resource: "leases.coordination.k8s.io", Verbs: "update", Namespace: OwnNamespace, Name: name, Essential: true})
+		rights = append(rights, Right{Resource: leases, Verbs: "get update", Namespace: OwnNamespace, Name: name, Essential: true})
 	}
 	return rights
 }
@@ -84,6 +85,7 @@ var Failover = []Right{
 	{Resource: "csidrivers.storage.k8s.io", Verbs: read},
 	{Resource: "storageclasses.storage.k8s.io", Verbs: read},
 	{Resource: "statefulsets.apps", Verbs: read},
+	{Resource: "replicasets.apps", Verbs: read},
 	{Resource: "poddisruptionbudgets.policy", Verbs: read},
 }
 

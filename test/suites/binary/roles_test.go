@@ -4,6 +4,7 @@ package binary
 
 import (
 	"context"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
@@ -75,4 +77,50 @@ func TestReadinessAndStatusAreTrueWithTheUpstreamRoles(t *testing.T) {
 	_, err = r.NewClaim(ctx, "second", rig.Class, nil)
 	must(t, err)
 	await(ctx, t, r, "/readyz names the journal's rights again", namesJournal)
+}
+
+// The account has no rights at all, so the manifest must have each one that provisioning needs.
+func TestSidecarWithoutRightsTakesNoLeaseAndPrintsThem(t *testing.T) {
+	t.Parallel()
+	ctx := rig.Context(t, 5*time.Minute)
+	r, err := rig.Start(ctx, rig.Config{Dir: rig.TempDir(t), Nodes: 1})
+	must(t, err)
+	t.Cleanup(func() { rig.Check(t, r.Stop()) })
+	must(t, r.StopSidecars())
+
+	_, err = r.Client.CoreV1().ServiceAccounts(rig.SidecarNamespace).Create(ctx, &v1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: vendorAccount}}, metav1.CreateOptions{})
+	must(t, err)
+	grant(ctx, t, r, "election", map[string]string{"leases": "get create update"})
+	kubeconfig, err := r.Cluster.ServiceAccountKubeconfig(ctx, rig.SidecarNamespace, vendorAccount)
+	must(t, err)
+	s, err := r.LaunchSidecar(ctx, "--kubeconfig="+kubeconfig)
+	must(t, err)
+
+	var manifest string
+	await(ctx, t, r, "the log has a manifest", func() bool {
+		manifest = regexp.MustCompile(`(?ms)^# BEGIN missing rights$.*^# END missing rights$`).FindString(r.LogOf(s.Name))
+		return manifest != ""
+	})
+	leases, err := r.Client.CoordinationV1().Leases(rig.SidecarNamespace).List(ctx, metav1.ListOptions{})
+	must(t, err)
+	for _, lease := range leases.Items {
+		if holder := ptr.Deref(lease.Spec.HolderIdentity, ""); holder != "" {
+			t.Errorf("%s holds lease %s without the rights of its controller", holder, lease.Name)
+		}
+	}
+	// The chart's roles name the leases after the driver, so a mistyped driver.name ends like this too.
+	if s.Get("/readyz") == nil || !strings.Contains(r.LogOf(s.Name), "the driver calls itself "+rig.Driver) {
+		t.Errorf("the process is ready, or does not name its driver:\n%s", s.Tail())
+	}
+
+	apply := r.Cluster.Command(ctx, "kubectl", "apply", "-f", "-")
+	apply.Stdin = strings.NewReader(manifest)
+	if out, err := apply.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s\n%s", err, out, manifest)
+	}
+	_, err = r.Provision(ctx, "first")
+	must(t, err)
+	if report, err := s.Body(status.Path); err != nil || strings.Contains(report, status.MissingPermission) || s.Get("/readyz") != nil {
+		t.Errorf("status: %v: %s", err, report)
+	}
 }
