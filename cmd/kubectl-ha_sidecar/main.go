@@ -13,10 +13,13 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/cmd/ha-sidecar/app"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/chartcmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/drill"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/initcmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/inject"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/powercmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 )
@@ -36,7 +39,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
-	root.AddCommand(initcmd.New(), initcmd.NewCheckPower(powerfence.CheckFileForImage), inject.New(app.CheckArgs), statuscmd.New(), confirmoff.NewCommand(), fencetest.NewCommand(), &cobra.Command{
+	powerFiles := powercmd.Files{Check: powerfence.CheckFileForImage, NeedsLargerImage: powerfence.NeedsLargerImage}
+	root.AddCommand(statuscmd.New(), fencetest.NewCommand(), powercmd.New(powerFiles), confirmoff.NewCommand(), drill.New())
+	root.AddCommand(initcmd.New(), powercmd.NewCheck(powerFiles), inject.New(app.CheckArgs), chartcmd.New(), &cobra.Command{
 		Use: "version", Short: "Print the plugin's version", Args: cobra.NoArgs,
 		Run: func(cmd *cobra.Command, _ []string) { cmd.Println(version.Get()) },
 	})

@@ -1,5 +1,25 @@
 # Generated from the chart deploy/kubernetes/ha-sidecar and deploy/kubernetes/example-cluster-values.yaml by `make generate`. Do not edit.
 ---
+# Source: ha-sidecar/templates/resourcequota.yaml
+# GKE admits a system priority class only in a namespace that has a quota for it. This one is not meant as a limit.
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: ha-sidecar-priority
+  namespace: ha-sidecar
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+spec:
+  hard: {pods: 1M}
+  scopeSelector:
+    matchExpressions:
+      - {scopeName: PriorityClass, operator: In, values: [system-cluster-critical]}
+---
 # Source: ha-sidecar/templates/poddisruptionbudget.yaml
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -622,6 +642,13 @@ rules:
   - apiGroups: [""]
     resources: [pods/portforward]
     verbs: [create, get]
+  # Why the node monitor does not run.
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -780,6 +807,7 @@ spec:
       # Lets the monitor check whether any process still uses a fenced volume or a dead mount.
       hostPID: true
       serviceAccountName: ha-sidecar-node-monitor
+      priorityClassName: system-cluster-critical
       nodeSelector:
         kubernetes.io/os: linux
       # These nodes run no DaemonSet, so its rollout would never end.
@@ -886,6 +914,7 @@ spec:
     spec:
       serviceAccountName: ha-sidecar
       terminationGracePeriodSeconds: 40
+      priorityClassName: system-cluster-critical
       securityContext:
         fsGroup: 65532
         runAsGroup: 65532

@@ -608,6 +608,13 @@ rules:
   - apiGroups: [""]
     resources: [pods/portforward]
     verbs: [create, get]
+  # Why the node monitor does not run.
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
 apiVersion: rbac.authorization.k8s.io/v1

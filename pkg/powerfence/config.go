@@ -60,8 +60,8 @@ type Config struct {
 	Evidence Evidence
 	// Namespace holds StopConfigMap, ProofsConfigMap and OffsConfigMap.
 	Namespace string
-	// NodeName and PodName are the node and the pod of this process, if it has them.
-	NodeName, PodName string
+	// NodeName is the node of this process, if it has one.
+	NodeName string
 
 	Planner Planner
 	// InMaintenance returns the nodes where a pod is freed if the machine is off already. They are cordoned, rebooting or

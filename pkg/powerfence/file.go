@@ -57,6 +57,20 @@ func CheckFileForImage(path string) error {
 	return err
 }
 
+// NeedsLargerImage reports whether a valid file names an agent that is not built in.
+func NeedsLargerImage(content []byte) bool {
+	f, err := (&file{forImage: true}).parse(content)
+	if err != nil {
+		return false
+	}
+
+	devices := slices.Concat(slices.Collect(maps.Values(f.byName))...)
+	for _, t := range f.templates {
+		devices = append(devices, t.device)
+	}
+	return slices.ContainsFunc(devices, func(d device) bool { return !d.isBuiltIn() })
+}
+
 func readFile(path string) (*file, error) { return rereadFile(path, nil) }
 
 // rereadFile returns last, which may be nil, if the content is still the same.

@@ -18,6 +18,9 @@ import (
 const (
 	// bootTimeout allows for a server's self-test.
 	bootTimeout = 20 * time.Minute
+	// controlPlaneRecovers is how long the API may be unavailable after the off. The machine may have had etcd's leader,
+	// or the API server that this process was using.
+	controlPlaneRecovers = time.Minute
 )
 
 // Proof is ha-sidecar power test, which shows that a node's devices switch its own machine. Unless an agent names that
@@ -91,7 +94,7 @@ func (p Proof) Run(ctx context.Context) error {
 	if p.Namespace != "" {
 		p.printf("The leader reads the result within %v", reloadInterval)
 	}
-	p.printf("Passed. Uncordon the node: kubectl uncordon %s", p.Node)
+	p.printf("Passed")
 	return nil
 }
 
@@ -129,7 +132,7 @@ func (p Proof) proveMethod(ctx context.Context, f *file, m method, leaseDuration
 	}
 
 	// The machine is off for the calls off, status and on, the watch of the Lease, and a few requests.
-	if err := rec.begin(ctx, 3*f.longestTimeout(before.Node)+leaseDuration+3*requestTimeout); err != nil {
+	if err := rec.begin(ctx, 3*f.longestTimeout(before.Node)+controlPlaneRecovers+leaseDuration+3*requestTimeout); err != nil {
 		return fmt.Errorf("nothing is switched off: %w", err)
 	}
 
@@ -170,10 +173,17 @@ func (p Proof) proveMethod(ctx context.Context, f *file, m method, leaseDuration
 	return rec.end(ctx, err)
 }
 
-// proveSilence fails if the node renews its Lease although its machine is reported off.
+// proveSilence fails if the node renews its Lease although its machine is reported off. After a failed read, the whole
+// watch begins again.
 func (p Proof) proveSilence(ctx context.Context, m method, leaseDuration time.Duration) error {
 	p.printf("The device reports off. Watching the Lease for %v", leaseDuration)
+	lastStart := time.Now().Add(controlPlaneRecovers)
 	_, renewed, err := p.watchLease(ctx, leaseDuration)
+	for err != nil && ctx.Err() == nil && time.Now().Before(lastStart) {
+		time.Sleep(tick)
+		_, renewed, err = p.watchLease(ctx, leaseDuration)
+	}
+
 	if renewed {
 		return testFailure(fmt.Sprintf("node %s still renews its Lease, so %s has switched off ANOTHER machine, or none: correct its entry, and check your other machines", p.Node, m))
 	}

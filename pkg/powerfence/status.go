@@ -58,7 +58,7 @@ func (c *Controller) Problems() (problems []status.Problem) {
 
 	for _, reason := range slices.Sorted(maps.Keys(failures)) {
 		add(status.PowerTestFailed, fmt.Sprintf("the entry of %s has failed its power test, and is not used: %s", listNames(failures[reason]), reason),
-			fmt.Sprintf("%s; if the tested node is gone, remove its key from %s", c.howToCorrect(failures[reason][0]), c.proofs()))
+			fmt.Sprintf("%s; if the tested node is gone, remove its key from %s", howToCorrect(failures[reason][0]), c.proofs()))
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(t.results)) {
@@ -69,7 +69,7 @@ func (c *Controller) Problems() (problems []status.Problem) {
 	}
 
 	if len(untested) > 0 {
-		add(status.PowerUnproven, move.Join("; ", "these nodes have a power device that has not passed a power test: "+listNames(untested), example), c.howToProve(untested[0]))
+		add(status.PowerUnproven, move.Join("; ", "these nodes have a power device that has not passed a power test: "+listNames(untested), example), howToProve(untested[0]))
 	}
 	if why := c.fileError.Load(); why != nil {
 		add(status.PowerConfigInvalid, "the changed power file is refused, and a pod that restarts cannot start with it: "+*why, "correct the file of --power-config (chart: the Secret of cluster.power.secretName)")
@@ -132,6 +132,20 @@ func (t trust) findVetoes(nodes []*v1.Node) (problems []status.Problem) {
 
 // findUnverifiedRights warns of the entries that name the right machine, and may yet be unable to switch it.
 func (c *Controller) findUnverifiedRights(t trust, nodes []*v1.Node, isSpared func(*v1.Node) bool) []status.Problem {
+	names := t.findUnverified(nodes, isSpared)
+	if len(names) == 0 {
+		return nil
+	}
+
+	return []status.Problem{{
+		Code: status.PowerRightUnverified, Warning: true,
+		Message: "the entries of these nodes name the right machines, but the right to switch them is not verified: " + listNames(names),
+		Remedy:  "reboot one node for each account: " + testCommand(names[0]),
+	}}
+}
+
+// findUnverified returns the nodes with a proven entry whose account has yet to switch a machine.
+func (t trust) findUnverified(nodes []*v1.Node, isSpared func(*v1.Node) bool) (names []string) {
 	rebooted := sets.New[string]()
 	for _, r := range t.results {
 		if r.Outcome == passed {
@@ -144,21 +158,34 @@ func (c *Controller) findUnverifiedRights(t trust, nodes []*v1.Node, isSpared fu
 		return known && report.MaySwitch == agentspec.RightUnknown && !rebooted.Has(m[0].account())
 	}
 
-	var names []string
 	for _, node := range nodes {
 		if slices.ContainsFunc(t.methodsWith(node, passed), isUnverified) && !isSpared(node) {
 			names = append(names, node.Name)
 		}
 	}
-	if len(names) == 0 {
-		return nil
+	return names
+}
+
+// NeedRebootTest returns the nodes whose entries only a reboot can prove, sorted by name.
+func (c *Controller) NeedRebootTest() []string {
+	t := c.trust()
+	nodes := c.listNodes()
+	findHarm := c.harmFinder(t.file, nodes)
+	isSpared := func(node *v1.Node) bool { return recordOf(node).Destroyed || findHarm(node) != "" }
+
+	// A built-in agent that has not answered yet may still prove its entry without a reboot.
+	needsReboot := func(m method) bool {
+		_, hasAnswered := t.reports.get(m[0])
+		return hasAnswered || !m.isBuiltIn()
 	}
 
-	return []status.Problem{{
-		Code: status.PowerRightUnverified, Warning: true,
-		Message: "the entries of these nodes name the right machines, but the right to switch them is not verified: " + listNames(names),
-		Remedy:  fmt.Sprintf("test one node for each account: when node %s is next drained, run `%s --reboot`", names[0], c.testCommand(names[0])),
-	}}
+	names := sets.New(t.findUnverified(nodes, isSpared)...)
+	for _, node := range nodes {
+		if slices.ContainsFunc(t.methodsWith(node, unproven), needsReboot) && !isSpared(node) {
+			names.Insert(node.Name)
+		}
+	}
+	return sets.List(names)
 }
 
 // findSilentDevices reports the power devices that do not answer. That is only a warning for a node that another device
@@ -249,7 +276,7 @@ func (c *Controller) findCaveats(t trust, node *v1.Node, losesPower bool) (cavea
 
 	if t.testNeeded() == "" && len(t.methodsWith(node, unproven)) > 0 {
 		caveats = append(caveats, move.Caveat{Result: move.Unproven, Finding: move.Finding{
-			Reason: move.PowerUnproven, Remedy: c.howToProve(node.Name),
+			Reason: move.PowerUnproven, Remedy: howToProve(node.Name),
 			Detail: "a power device of node " + node.Name + " has not passed a power test, and is used all the same; if it is another machine's, two nodes would write the pod's volumes",
 		}})
 	}

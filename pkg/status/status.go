@@ -37,6 +37,8 @@ type Status struct {
 	// Elsewhere is the protection in the other namespaces.
 	Elsewhere Protection `json:"elsewhere,omitzero"`
 	Pods      []Pod      `json:"pods"`
+	// Next is about all namespaces. It is zero once all pods are protected, and in the status of one object.
+	Next Next `json:"next,omitzero"`
 }
 
 // Instance is one installation: the sidecar of a driver, or ha-sidecar cluster.
@@ -70,6 +72,12 @@ type Instance struct {
 	// PastMoves are the last move of each volume, newest first.
 	PastMoves []PastMove `json:"pastMoves,omitempty"`
 	Problems  []Problem  `json:"problems,omitempty"`
+
+	Release   Release    `json:"release,omitzero"`
+	Classes   []Class    `json:"classes,omitempty"`
+	Attachers []Attacher `json:"attachers,omitempty"`
+	// NeedRebootTest names the nodes whose power devices only a reboot can prove.
+	NeedRebootTest []string `json:"needRebootTest,omitempty"`
 }
 
 // Breaker is the state of the circuit breaker.

@@ -31,7 +31,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 )
 
@@ -100,7 +100,7 @@ func newCommand(ctx context.Context, opts *Options) *cobra.Command {
 	cmd.SetVersionTemplate("{{.Version}}\n")
 
 	cmd.AddCommand(statuscmd.New(), confirmoff.NewCommand(), newVersionCommand(), newNodeMonitorCommand(), newClusterCommand(), newCleanupCommand())
-	cmd.AddCommand(fencetest.NewCommand(fencetest.NewPodCommand()))
+	cmd.AddCommand(testpod.NewCommand())
 	for _, kind := range fenceTable {
 		if kind.command != nil {
 			cmd.AddCommand(kind.command())
@@ -157,7 +157,9 @@ func setGroupedUsage(cmd *cobra.Command, groups []*pflag.FlagSet) {
 			c.Printf("  %s COMMAND [flags]\n\nCommands:\n", c.CommandPath())
 		}
 		for _, sub := range c.Commands() {
-			c.Printf("  %-13s %s\n", sub.Name(), sub.Short)
+			if !sub.Hidden {
+				c.Printf("  %-13s %s\n", sub.Name(), sub.Short)
+			}
 		}
 
 		other := pflag.NewFlagSet("Other", pflag.ContinueOnError)
@@ -183,9 +185,9 @@ func twoDashes(flags *pflag.FlagSet, args []string) []string {
 		}
 
 		name, _, _ := strings.Cut(strings.TrimPrefix(arg, "-"), "=")
-		// A misspelt name with a dash in it is not a run of shorthands, and is reported whole. The subcommands status and fence
-		// are exempt, because they take -nmy-namespace.
-		misspelt := strings.Index(name, "-") > 1 && args[0] != "status" && args[0] != "fence"
+		// A misspelt name with a dash in it is not a run of shorthands, and is reported whole. The subcommand status
+		// is exempt, because it takes -nmy-namespace.
+		misspelt := strings.Index(name, "-") > 1 && args[0] != "status"
 		isLong := strings.HasPrefix(arg, "-") && len(name) > 1
 		isName := flags.Lookup(name) != nil || misspelt
 		if isLong && isName {

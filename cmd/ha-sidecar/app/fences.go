@@ -107,6 +107,8 @@ type fence struct {
 	cutOffNodes func() map[string]bool
 	// knowsAllAddresses reports whether a network fence would block every address of a node.
 	knowsAllAddresses func(node string) bool
+	// needRebootTest returns the nodes whose power devices only a reboot can prove.
+	needRebootTest func() []string
 	// obstacles returns, by node, why the fence may not be used there.
 	obstacles func(nodes []string) map[string]string
 	// remedies returns, by node, how to remove those obstacles. A fence has both functions, or neither.

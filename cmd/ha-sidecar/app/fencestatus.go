@@ -2,9 +2,11 @@ package app
 
 import (
 	"cmp"
+	"context"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -33,6 +35,22 @@ func (c *controllers) fenceProblems() (problems []status.Problem) {
 		}
 	}
 	return problems
+}
+
+// describeTests adds the tests that the fences still need to a report.
+func (c *controllers) describeTests(ctx context.Context, in *status.Instance) {
+	if c.testResults != nil {
+		var err error
+		if in.Classes, err = c.testResults.Progress(ctx); err != nil {
+			klog.FromContext(ctx).V(2).Info("Reporting no StorageClasses, because the results of fence test cannot be read", "err", err)
+		}
+	}
+
+	for _, f := range c.fences {
+		if f.needRebootTest != nil {
+			in.NeedRebootTest = f.needRebootTest()
+		}
+	}
 }
 
 func (c *controllers) fenceWaits() (waits []status.Wait) {

@@ -1,12 +1,16 @@
 package app
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"os/signal"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -14,6 +18,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
@@ -53,14 +58,13 @@ func buildPowerFence(d deps, c *controllers) (fence, error) {
 		Planner: planner{c}, InMaintenance: func() []string { return c.decider.InMaintenance() }, Heartbeats: c.monitor, IsLeader: d.leader.IsLeader,
 		MaxSilentNodes: d.opts.policy(d.drivers).MaxSilentNodes, Evidence: c.monitor, NoteDestroyed: c.monitor.NoteDestroyed,
 		ReconnectTimeout: d.opts.Failover.ReconnectTimeout,
-		PodName:          os.Getenv("POD_NAME"),
 		Reboots:          func() []string { return c.decider.Reboots() },
 		Client:           d.clients.Work, Informers: d.shared, LeaseInformer: d.leases, Recorder: d.recorder, Subject: d.clusterReference(), Registry: d.registry,
 	})
 	if err != nil {
 		return fence{}, err
 	}
-	return fence{run: power.Run, obstacles: power.Obstacles, remedies: power.Remedies, stopErasesDisks: power.StopErasesDisks, canRead: power.CanRead, destroyed: power.Destroyed, problems: power.Problems, waits: power.Waits, caveats: power.Caveats}, nil
+	return fence{run: power.Run, obstacles: power.Obstacles, remedies: power.Remedies, stopErasesDisks: power.StopErasesDisks, canRead: power.CanRead, destroyed: power.Destroyed, problems: power.Problems, needRebootTest: power.NeedRebootTest, waits: power.Waits, caveats: power.Caveats}, nil
 }
 
 // planner forwards to failover, which is built later because it asks the power fence for obstacles.
@@ -74,7 +78,7 @@ func (p planner) HasPodsToMove(node string) bool { return p.built.decider.HasPod
 
 func newPowerCommand() *cobra.Command {
 	var file, kubeconfig, namespace string
-	var reboot bool
+	var reboot, forPlugin bool
 	test := &cobra.Command{
 		Use:   "test NODE",
 		Short: "Prove that the power devices of a node are its own",
@@ -91,26 +95,39 @@ func newPowerCommand() *cobra.Command {
 				return &UsageError{fmt.Errorf("--power-config: %w", err)}
 			}
 
-			clients, err := kube.NewClients(cmd.Context(), kube.Config{Kubeconfig: kubeconfig, UserAgent: "ha-sidecar-power-test/" + version.Get().Version})
+			// The machine may have the API server that carries this output, or the one that this process uses.
+			signal.Ignore(syscall.SIGPIPE)
+			if err := kube.DropDeadConnectionsSoon(); err != nil {
+				return err
+			}
+			ctx, stop := context.WithCancel(cmd.Context())
+			defer stop()
+			if forPlugin {
+				go awaitCtrlC(cmd.InOrStdin(), stop)
+			}
+
+			clients, err := kube.NewClients(ctx, kube.Config{Kubeconfig: kubeconfig, UserAgent: "ha-sidecar-power-test/" + version.Get().Version})
 			if err != nil {
 				return err
 			}
 			namespace = cmp.Or(namespace, ownNamespace())
 			if namespace == "" {
-				namespace, err = findClusterNamespace(cmd.Context(), clients.Work)
+				namespace, err = findClusterNamespace(ctx, clients.Work)
 				if err != nil {
 					return err
 				}
 			}
 
 			node := strings.TrimPrefix(strings.ToLower(args[0]), "node/")
-			return powerfence.Proof{File: file, Node: node, Namespace: namespace, OwnNode: os.Getenv(envNodeName), Client: clients.Work, Out: cmd.OutOrStdout(), Reboot: reboot}.Run(cmd.Context())
+			return powerfence.Proof{File: file, Node: node, Namespace: namespace, OwnNode: os.Getenv(envNodeName), Client: clients.Work, Out: cmd.OutOrStdout(), Reboot: reboot}.Run(ctx)
 		},
 	}
 	test.Flags().StringVar(&file, "power-config", "", "file with the nodes' power devices")
 	test.Flags().StringVar(&kubeconfig, "kubeconfig", os.Getenv("KUBECONFIG"), "path of a kubeconfig; empty: the Pod's ServiceAccount")
 	test.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of ha-sidecar cluster, which gets the result; empty: the Pod's, or that of its Lease")
 	test.Flags().BoolVar(&reboot, "reboot", false, "switch the drained node off and on even if its agent names its machine")
+	test.Flags().BoolVar(&forPlugin, "stdin", false, "take Ctrl-C from the standard input, as the kubectl plugin sends it")
+	test.Flags().Lookup("stdin").Hidden = true
 
 	power := &cobra.Command{
 		Use:   "power",
@@ -124,6 +141,14 @@ func newPowerCommand() *cobra.Command {
 	}
 	power.AddCommand(test)
 	return power
+}
+
+// awaitCtrlC calls interrupt when in has the character of Ctrl-C. An exec carries no signal, and the end of its input may
+// only mean that the connection is lost.
+func awaitCtrlC(in io.Reader, interrupt func()) {
+	if _, err := bufio.NewReader(in).ReadString(text.CtrlC); err == nil {
+		interrupt()
+	}
 }
 
 // findClusterNamespace finds the namespace of ha-sidecar cluster by its Lease. It returns "" if that is not installed.

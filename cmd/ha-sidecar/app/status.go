@@ -189,6 +189,9 @@ func (r *reporter) report(ctx context.Context, q survey.Query) (report status.Re
 
 	in := &report.Instance
 	r.describe(in)
+	if q == (survey.Query{}) && !in.SurveyedAt.IsZero() {
+		r.built.describeTests(ctx, in)
+	}
 	in.Problems = slices.Concat(r.process.checkLeases(r.drivers.Name()), in.Problems)
 	report.TypeMeta = metav1.TypeMeta{APIVersion: status.APIVersion, Kind: "Report"}
 	return report, nil

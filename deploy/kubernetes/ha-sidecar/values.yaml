@@ -1,6 +1,6 @@
 # "kubectl ha-sidecar init" writes these values for your cluster. docs/reference/values.md explains them.
 cluster:
-  enabled: false          # true: failover for all CSI drivers, which stay as they are. false: one driver's sidecar.
+  enabled: false          # true: failover for all CSI drivers, which keep their sidecars. false: one driver's sidecar.
   drivers: []             # The CSI drivers to cover. Empty: all.
   fences: {}              # detach, network or none for each StorageClass, such as {managed-csi: detach}.
   power:
@@ -10,7 +10,7 @@ cluster:
   cleanupJob: null        # The hook that cleans up after an uninstall. null: Helm decides. Set true with Argo CD.
 
 openshift: null           # Grant the SecurityContextConstraints that the pods need. null: if Helm finds that API.
-priorityClassName: null   # Use system-cluster-critical in production. null: that class in kube-system, else none.
+priorityClassName: null   # null: system-cluster-critical with cluster.enabled or in kube-system, else none.
 dnsPolicy: ""             # With Default, power devices are found while the cluster's DNS is down, but no Services.
 imagePullSecrets: []
 

@@ -5,6 +5,7 @@
 // a row gets the cautious answers.
 //
 //	drivers.go     what each driver can fence, and what a move costs on it
+//	attachers.go   what prepares a driver's attacher for the failure of its node
 //	platforms.go   how a platform's machines are switched, and what a dead host does to them
 //	nodegroups.go  what replaces a failed machine
 package catalog
@@ -66,6 +67,8 @@ type Driver struct {
 	// TolerationSetting names the setting that gives the storage's pods a toleration, as KEY:EFFECT, if the storage
 	// creates those pods itself and would undo an edit.
 	TolerationSetting string
+	// Chart has the values that prepare its attacher.
+	Chart ChartValues
 	// Run says what of the storage has run. Without it, only sources and manuals were read.
 	Run string
 }
@@ -89,9 +92,10 @@ var Drivers = []Driver{
 	{
 		Title: "Dell PowerStore", Names: []string{"csi-powerstore.dellemc.com"}, RefusesSecondNode: true, Run: onLinuxTarget,
 		Unpublish: "unmaps a block volume at the array",
+		Chart:     ChartValues{TwoReplicas: "controller.controllerCount=2"},
 	},
 	{
-		Title: "HPE", Names: []string{"csi.hpe.com"}, ListsNoNodes: true, Run: onLinuxTarget,
+		Title: "HPE", Names: []string{"csi.hpe.com"}, ListsNoNodes: true, OneController: true, Run: onLinuxTarget,
 		Unpublish: "removes the ACL of a block volume at the array",
 	},
 	{
@@ -101,11 +105,15 @@ var Drivers = []Driver{
 	{
 		Title: "Proxmox", Names: []string{"csi.proxmox.sinextra.dev"}, Platform: proxmox, ListsNoNodes: true,
 		Unpublish: "waits until the disk has left the VM, which a hung guest may block",
+		Chart:     ChartValues{TwoReplicas: "replicaCount=2"},
 	},
 	{
 		// A volume type with multiattach is attached twice, whatever the access mode.
 		Title: "OpenStack Cinder", Names: []string{"cinder.csi.openstack.org"}, Platform: openStack,
 		Unpublish: "waits for Nova's detach, which a hung guest may block",
+		Chart: ChartValues{
+			TwoReplicas: "csi.plugin.controllerPlugin.replicas=2", ReconcileFlag: "csi.attacher.extraArgs='- " + ReconcileFlag + "'", Variables: "csi.attacher.extraEnv",
+		},
 	},
 	{
 		Title: "AWS EBS", Names: []string{"ebs.csi.aws.com", "ebs.csi.eks.amazonaws.com"}, Fence: DetachHangs, Platform: aws, ListsNoNodes: true,
@@ -114,6 +122,7 @@ var Drivers = []Driver{
 	{
 		Title: "Azure Disk", Names: []string{"disk.csi.azure.com"}, Platform: azure, RefusesSecondNode: true,
 		Unpublish: "waits for the detach, and may take 4 minutes or more to force it",
+		Chart:     ChartValues{TwoReplicas: "controller.replicas=2"},
 	},
 	{
 		Title: "GCE PD", Names: []string{"pd.csi.storage.gke.io"}, Platform: google, RefusesSecondNode: true,
@@ -122,6 +131,7 @@ var Drivers = []Driver{
 	{
 		Title: "Hetzner Cloud", Names: []string{"csi.hetzner.cloud"}, Platform: hetzner, RefusesSecondNode: true, ListsNoNodes: true,
 		Unpublish: "waits for the cloud's detach, and fails while the server is locked",
+		Chart:     ChartValues{TwoReplicas: "controller.replicaCount=2"},
 	},
 	{
 		Title: "DigitalOcean", Names: []string{"dobs.csi.digitalocean.com"}, Platform: digitalOcean, RefusesSecondNode: true,

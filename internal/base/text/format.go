@@ -17,3 +17,6 @@ func Names(names []string) string {
 
 // Time formats a time of day.
 func Time(t time.Time) string { return t.UTC().Format("15:04:05 UTC") }
+
+// CtrlC is the character that a terminal sends for Ctrl-C.
+const CtrlC = 0x03

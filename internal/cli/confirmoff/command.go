@@ -7,16 +7,12 @@
 package confirmoff
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
@@ -40,7 +36,7 @@ func NewCommand() *cobra.Command {
 			if yes || dryRun {
 				return nil
 			}
-			if file, isFile := cmd.InOrStdin().(*os.File); !isFile || !term.IsTerminal(int(file.Fd())) {
+			if !statuscmd.IsTerminal(cmd.InOrStdin()) {
 				return errors.New("there is no terminal to ask on; if the machine is off, add --yes")
 			}
 			c.printf("If you have seen that the machine is off, type the node's name: ")
@@ -50,20 +46,13 @@ func NewCommand() *cobra.Command {
 	})
 }
 
-// awaitName leaves its read behind when ctx ends, since a terminal's read cannot be cancelled.
 func awaitName(ctx context.Context, in io.Reader, node string) error {
-	answered := make(chan string, 1)
-	go func() {
-		line, _ := bufio.NewReader(in).ReadString('\n')
-		answered <- strings.TrimSpace(line)
-	}()
-	select {
-	case <-ctx.Done():
+	answer, err := statuscmd.ReadAnswer(ctx, in)
+	switch {
+	case err != nil:
 		return errInterrupted
-	case answer := <-answered:
-		if answer != node {
-			return fmt.Errorf("the answer is not %s, so nothing was changed", node)
-		}
-		return nil
+	case answer != node:
+		return fmt.Errorf("the answer is not %s, so nothing was changed", node)
 	}
+	return nil
 }

@@ -13,6 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -24,9 +26,9 @@ var errExists = errors.New("it still exists")
 
 // cleanUp removes the objects of the record, and then the record. It forces nothing.
 func (t *test) cleanUp(ctx context.Context) error {
-	t.progress("Cleaning up")
+	t.Step("Cleaning up")
 	// The finalizer goes first: no verdict needs it now, and the policy keeps the volume off the node.
-	err := errors.Join(t.endOptOut(ctx), t.unpin(ctx), t.removePod(ctx, readerRole), t.removePod(ctx, writerRole))
+	err := errors.Join(t.endOptOut(ctx), t.unpin(ctx), t.removePod(ctx, testpod.Reader), t.removePod(ctx, testpod.Writer))
 	for _, step := range []func(context.Context) error{t.liftNetworkFence, t.reopenNode, t.removeVolume, t.removeRecord} {
 		if err == nil {
 			err = step(ctx)
@@ -36,7 +38,7 @@ func (t *test) cleanUp(ctx context.Context) error {
 		return nil
 	}
 	if t.record.Network != nil || t.record.Closed {
-		err = fmt.Errorf("%w; node %s may get no volumes of this storage yet, so keep it cordoned, and reboot it if it cannot unmount (docs/setup/fence-test.md#if-the-node-cannot-unmount)", err, t.record.Node)
+		err = fmt.Errorf("%w; node %s may get no volumes of this storage yet, and stays tainted; reboot it if it cannot unmount (docs/setup/fence-test.md#if-the-node-cannot-unmount)", err, t.record.Node)
 	}
 	return fmt.Errorf("the cleanup is unfinished: %w; finish it with fence test --cleanup --ha-sidecar-namespace=%s", err, t.installed.Namespace)
 }
@@ -44,7 +46,7 @@ func (t *test) cleanUp(ctx context.Context) error {
 // endOptOut lets a node be fenced that has failed during the test, and so cannot remove the test's pod.
 func (t *test) endOptOut(ctx context.Context) error {
 	const patch = `{"metadata":{"annotations":{"` + volume.ScopeKey + `":null}}}`
-	return t.await(ctx, "claim "+t.record.Claim+" to lose its opt-out", func() error {
+	return t.Await(ctx, "claim "+t.record.Claim+" to lose its opt-out", func() error {
 		_, err := t.client.CoreV1().PersistentVolumeClaims(t.record.Namespace).Patch(ctx, t.record.Claim, types.MergePatchType, []byte(patch), metav1.PatchOptions{})
 		return ignoreNotFound(err)
 	})
@@ -65,19 +67,19 @@ func gone(err error) error {
 	return ignoreNotFound(err)
 }
 
-func (t *test) removePod(ctx context.Context, role role) error {
+func (t *test) removePod(ctx context.Context, role testpod.Role) error {
 	name := t.record.podName(role)
-	return t.await(ctx, "pod "+name+" to be deleted", func() error {
+	return t.Await(ctx, "pod "+name+" to be deleted", func() error {
 		return gone(t.client.CoreV1().Pods(t.record.Namespace).Delete(ctx, name, metav1.DeleteOptions{}))
 	})
 }
 
 // awaitUnmounted needs the kubelet's own report: a mount that is left could write again once the fence ends.
 func (t *test) awaitUnmounted(ctx context.Context) error {
-	return t.await(ctx, "node "+t.record.Node+" to unmount the scratch volume", func() error {
+	return t.Await(ctx, "node "+t.record.Node+" to unmount the scratch volume", func() error {
 		err := t.checkUnmounted(ctx)
 		if err != nil && t.record.Stuck && !t.onlyCleanup {
-			return permanentError{err}
+			return statuscmd.Permanent(err)
 		}
 		return err
 	})
@@ -93,7 +95,7 @@ func (t *test) checkUnmounted(ctx context.Context) error {
 	case kube.VolumeInUse(node, t.record.Volume):
 		return errors.New("the volume is in its status.volumesInUse")
 	case t.mayHaveStuckMount(node):
-		return permanentError{errors.New("the mount was stuck, and the node has not rebooted; if you have checked that no mount or device of the volume is left, add --unmounted to --cleanup")}
+		return statuscmd.Permanent(errors.New("the mount was stuck, and the node has not rebooted; if you have checked that no mount or device of the volume is left, add --unmounted to --cleanup"))
 	}
 	return nil
 }
@@ -107,11 +109,11 @@ func (t *test) mayHaveStuckMount(node *v1.Node) bool {
 
 func (t *test) removeVolume(ctx context.Context) error {
 	claims, volumes := t.client.CoreV1().PersistentVolumeClaims(t.record.Namespace), t.client.CoreV1().PersistentVolumes()
-	if wait.PollUntilContextTimeout(ctx, pollInterval, min(provisionGrace, t.timeout), true, func(ctx context.Context) (bool, error) {
+	if wait.PollUntilContextTimeout(ctx, statuscmd.PollInterval, min(provisionGrace, t.Timeout), true, func(ctx context.Context) (bool, error) {
 		claim, err := claims.Get(ctx, t.record.Claim, metav1.GetOptions{})
 		return err != nil || claim.Spec.VolumeName != "", nil //nolint:nilerr // there is nothing to wait for
 	}) != nil {
-		t.progress("Claim %s has got no volume; if one appears and the class retains it, delete it yourself", t.record.Claim)
+		t.Step("Claim %s has got no volume; if one appears and the class retains it, delete it yourself", t.record.Claim)
 	}
 	pv, err := t.findVolume(ctx)
 	if err != nil {
@@ -123,18 +125,18 @@ func (t *test) removeVolume(ctx context.Context) error {
 			return fmt.Errorf("setting the reclaim policy of PersistentVolume %s: %w", pv.Name, err)
 		}
 	}
-	err = t.await(ctx, "claim "+t.record.Claim+" to be deleted", func() error { return gone(claims.Delete(ctx, t.record.Claim, metav1.DeleteOptions{})) })
+	err = t.Await(ctx, "claim "+t.record.Claim+" to be deleted", func() error { return gone(claims.Delete(ctx, t.record.Claim, metav1.DeleteOptions{})) })
 	if err != nil || pv == nil {
 		return err
 	}
-	return t.await(ctx, "the driver to delete PersistentVolume "+pv.Name, func() error {
+	return t.Await(ctx, "the driver to delete PersistentVolume "+pv.Name, func() error {
 		_, err := volumes.Get(ctx, pv.Name, metav1.GetOptions{})
 		return gone(err)
 	})
 }
 
 func (t *test) removeRecord(ctx context.Context) error {
-	return t.await(ctx, "ConfigMap "+recordName+" to be deleted", func() error {
+	return t.Await(ctx, "ConfigMap "+recordName+" to be deleted", func() error {
 		err := t.configMaps().Delete(ctx, recordName, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(t.recordUID))})
 		if apierrors.IsConflict(err) { // it is another run's
 			return nil

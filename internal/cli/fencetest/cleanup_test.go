@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	volumehelpers "k8s.io/component-helpers/storage/volume"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -44,7 +45,7 @@ func TestRunningTestIsNotCleanedUp(t *testing.T) {
 func TestPodThatCannotBeRemovedVetoesNoFence(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		wantError(t, w.createRecord(t.Context(), namespace), "")
-		pod := w.newPod(writerRole, &v1.Node{})
+		pod := w.newPod(testpod.Writer, &v1.Node{})
 		pod.Finalizers = []string{"example.com/stuck"}
 		w.api.Add(w.newClaim(), pod)
 		wantError(t, w.cleanUp(t.Context()), "--cleanup")

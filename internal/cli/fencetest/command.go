@@ -1,39 +1,32 @@
 // Package fencetest is the command fence test. It fences a writer of a scratch volume, with the user's rights (ADR 51).
 //
-//	command.go  reads the command line, and prepare.go refuses a test that cannot run
+//	command.go  reads the command line, and run.go tests its classes on one node, which choose.go finds
+//	prepare.go  refuses a test that cannot run
 //	sorts.go    plays a round for each sort of volume that the class has
 //	node.go     checks that the node is drained, and keeps other volumes off it
 //	record.go   stores what a run creates, and cleanup.go removes that
-//	scratch.go  has the claim and the pods; inpod.go runs in them, and session.go asks the writer
-//	steps.go    gathers the evidence, with the fence of detach.go or network.go and the waits of progress.go
+//	scratch.go  has the claim and the pods; package testpod runs in them, and session.go asks the writer
+//	steps.go    gathers the evidence, with the fence of detach.go or network.go
 //	verdict.go  judges it, and conclude.go stores and prints the result
+//	declare.go  declares a fence that has passed
 package fencetest
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os/signal"
 	"regexp"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
-	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/drain"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
@@ -48,12 +41,14 @@ const (
 // minTimeout has room for the writes behind the fence.
 const minTimeout = 10 * time.Second
 
-const help = `test creates a scratch claim of a StorageClass and a pod that writes to it, and sets the fence while
-the pod writes. It then reads the volume from another node. No write that began after the fence was
-acknowledged may succeed or arrive. ha-sidecar never uses a fence that has failed.
+const help = `test proves that a storage fence stops a writer, and declares the fence if ha-sidecar knows the driver.
+Without CLASS, it tests each StorageClass that needs a test. It chooses a node, asks, drains that node, and
+uncordons it at the end. If the node's writes hang, it needs a reboot afterwards.
 
-This is repeated for each kind of volume that the class has: ReadWriteOnce or ReadWriteMany, disk or
-share, and each backend. The node must be drained, because it needs a reboot if its writes hang.
+The test creates a scratch claim and a pod that writes to it, and sets the fence while the pod writes. It
+then reads the volume from another node. No write that began after the fence was acknowledged may succeed
+or arrive. This is repeated for each kind of volume that the class has: ReadWriteOnce or ReadWriteMany,
+disk or share, and each backend. ha-sidecar never uses a fence that has failed.
 
 Exit codes:
   0  passed
@@ -63,80 +58,85 @@ Exit codes:
   4  inconclusive; an earlier result stays`
 
 type options struct {
-	fence, node, image string
-	size               resource.QuantityValue
-	user               int64
-	timeout            time.Duration
-	onlyCleanup        bool
-	unmounted          bool
+	statuscmd.Progress
+	node, image     string
+	kind            classfence.Kind
+	size            resource.QuantityValue
+	user            int64
+	onlyCleanup     bool
+	unmounted       bool
+	disableEviction bool
 }
 
-// test is one run of the command.
+// test is the test of one class. Without a class, it only cleans up.
 type test struct {
 	options
-	out   io.Writer
-	began time.Time
+	connection *statuscmd.Connection
+	client     kubernetes.Interface
+	dynamic    dynamic.Interface
+	installed  statuscmd.Installation
 
-	config    *rest.Config
-	client    kubernetes.Interface
-	dynamic   dynamic.Interface
-	installed statuscmd.Installation
-
-	class          *storagev1.StorageClass
-	kind, declared classfence.Kind
-	record         record
-	recordUID      types.UID
-	sorts          []classfence.Sort
-	shape          shape
-	seen           evidence
+	class *storagev1.StorageClass
+	// driver is nil if the class has no CSIDriver.
+	driver    *storagev1.CSIDriver
+	declared  classfence.Kind
+	record    record
+	recordUID types.UID
+	sorts     []classfence.Sort
+	shape     shape
+	seen      evidence
+	// hasPassed is true once the pass of a round is stored.
+	hasPassed bool
 }
 
-// NewCommand returns fence, with test and further subcommands. The errors of test are for statuscmd.Exit.
-func NewCommand(more ...*cobra.Command) *cobra.Command {
-	fence := &cobra.Command{Use: "fence", Short: "Test the fence of a StorageClass", RunE: func(cmd *cobra.Command, args []string) error {
+// NewCommand returns fence, with its subcommand test. The errors of test are for statuscmd.Exit.
+func NewCommand() *cobra.Command {
+	fence := &cobra.Command{Use: "fence", Short: "Test the fences of the StorageClasses", RunE: func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
 			return statuscmd.WithCode(exitUsage, fmt.Errorf("unknown command %q", args[0]))
 		}
 		return cmd.Help()
 	}}
-	fence.AddCommand(append(more, newTestCommand())...)
+	fence.AddCommand(newTestCommand())
 	return fence
 }
 
 func newTestCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "test CLASS", Short: "Prove that the fence of a StorageClass stops a writer", Long: help, ValidArgsFunction: cobra.NoFileCompletions,
-		Example: "  fence test fast --node=worker-3 --fence=detach  before you declare the fence\n" +
-			"  fence test ceph-block --node=worker-3           the fence that the class declares\n" +
-			"  fence test --cleanup                            after a test was killed",
+		Use: "test [CLASS]", Short: "Prove that the fences of the StorageClasses stop a writer", Long: help, ValidArgsFunction: cobra.NoFileCompletions,
+		Example: "  fence test                       each class that needs a test\n" +
+			"  fence test fast --node=worker-3  one class, on a node of your choice\n" +
+			"  fence test --cleanup             after a test was killed",
 	}
-	t := &test{options: options{size: resource.QuantityValue{Quantity: resource.MustParse("1Gi")}}}
-	connection, fs := statuscmd.NewConnection(cmd), cmd.Flags()
+	r := &run{options: options{size: resource.QuantityValue{Quantity: resource.MustParse("1Gi")}}, connection: statuscmd.NewConnection(cmd), confirm: statuscmd.AddYes(cmd)}
+
+	fs := cmd.Flags()
 	fs.Lookup("namespace").Usage = "namespace of the scratch claim and its pods; empty: ha-sidecar's"
-	fs.StringVar(&t.fence, "fence", "", "detach or network; empty: what the class declares")
-	fs.StringVar(&t.node, "node", "", "node of the writer, which must be drained")
-	fs.StringVar(&t.image, "image", "", "ha-sidecar's image, for the pods; empty: that of the leader")
-	fs.Var(&t.size, "size", "size of the scratch claim")
-	fs.Int64Var(&t.user, "run-as-user", imageUser, "user and fsGroup of the pods")
-	fs.DurationVar(&t.timeout, "timeout", 5*time.Minute, "limit for each step")
-	fs.BoolVar(&t.onlyCleanup, "cleanup", false, "only remove what an earlier test has left")
-	fs.BoolVar(&t.unmounted, "unmounted", false, "with --cleanup: you have checked that a stuck mount is gone, without a reboot")
+	fence := fs.String("fence", "", "detach or network; empty: what the class declares, or else what its driver may have")
+	fs.StringVar(&r.node, "node", "", "node of the writer; empty: the one whose drain disturbs least")
+	fs.BoolVar(&r.disableEviction, "disable-eviction", false, "drain the node in spite of disruption budgets")
+	fs.StringVar(&r.image, "image", "", "ha-sidecar's image, for the pods; empty: that of the leader")
+	fs.Var(&r.size, "size", "size of the scratch claim")
+	fs.Int64Var(&r.user, "run-as-user", imageUser, "user and fsGroup of the pods")
+	fs.DurationVar(&r.Timeout, "timeout", 5*time.Minute, "limit for each step")
+	fs.BoolVar(&r.onlyCleanup, "cleanup", false, "only remove what an earlier test has left")
+	fs.BoolVar(&r.unmounted, "unmounted", false, "with --cleanup: you have checked that a stuck mount is gone, without a reboot")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		class, err := t.parse(args)
+		class, err := r.parse(args, *fence)
 		if err != nil {
 			return statuscmd.WithCode(exitUsage, err)
 		}
-		// Neither a closed terminal nor a closed pipe may skip the cleanup.
-		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM, syscall.SIGHUP)
+
+		ctx, stop := drain.UntilSignal(cmd.Context())
 		defer stop()
-		signal.Ignore(syscall.SIGPIPE)
-		t.out, t.began = cmd.OutOrStdout(), time.Now()
-		if err := t.connect(ctx, connection, class); err != nil {
-			return statuscmd.WithCode(exitError, err)
+		r.Out, r.Began = cmd.OutOrStdout(), time.Now()
+
+		code, err := r.start(ctx, class)
+		if code != 0 {
+			return statuscmd.WithCode(code, drain.Advise(cmd, err))
 		}
-		if code, err := t.run(ctx, cmp.Or(connection.Namespace(), t.installed.Namespace)); code != 0 {
-			return statuscmd.WithCode(code, err)
-		}
+		statuscmd.PrintNext(cmd, r.next)
 		return nil
 	}
 	return cmd
@@ -149,78 +149,27 @@ func objectName(arg string) string {
 	return kindPrefix.ReplaceAllString(strings.ToLower(strings.TrimSpace(arg)), "")
 }
 
-func (t *test) parse(args []string) (class string, err error) {
-	if t.fence != "" {
-		if t.kind, err = classfence.Parse(t.fence); err != nil || t.kind == classfence.None {
-			return "", fmt.Errorf("--fence=%s: use detach or network", t.fence)
+func (o *options) parse(args []string, fence string) (class string, err error) {
+	if fence != "" {
+		if o.kind, err = classfence.Parse(fence); err != nil || o.kind == classfence.None {
+			return "", fmt.Errorf("--fence=%s: use detach or network", fence)
 		}
 	}
-	class, t.node = objectName(strings.Join(args, "")), objectName(t.node)
+
+	class, o.node = objectName(strings.Join(args, "")), objectName(o.node)
 	switch {
-	case len(args) > 1, class == "" && !t.onlyCleanup:
-		return "", errors.New("name one StorageClass")
-	case t.unmounted && !t.onlyCleanup:
+	case len(args) > 1, len(args) == 1 && class == "":
+		return "", errors.New("name one StorageClass, or none to test all that need it")
+	case class == "" && fence != "":
+		return "", errors.New("--fence needs the name of a StorageClass")
+	case o.unmounted && !o.onlyCleanup:
 		return "", errors.New("--unmounted needs --cleanup")
-	case t.timeout < minTimeout:
-		return "", fmt.Errorf("--timeout=%v: give at least %v", t.timeout, minTimeout)
-	case t.size.Sign() <= 0:
+	case o.Timeout < minTimeout:
+		return "", fmt.Errorf("--timeout=%v: give at least %v", o.Timeout, minTimeout)
+	case o.size.Sign() <= 0:
 		return "", errors.New("--size must be positive")
-	case t.user < 0:
+	case o.user < 0:
 		return "", errors.New("--run-as-user must not be negative")
 	}
 	return class, nil
-}
-
-// connect reads the class, if one is named, and finds the ha-sidecar that reads its results.
-func (t *test) connect(ctx context.Context, connection *statuscmd.Connection, class string) (err error) {
-	if t.client, t.config, err = connection.Open(ctx); err != nil {
-		return err
-	}
-	if t.dynamic, err = dynamic.NewForConfig(t.config); err != nil {
-		return fmt.Errorf("creating a client from the kubeconfig: %w", err)
-	}
-	var sidecarLease string
-	if class != "" {
-		if t.class, err = t.client.StorageV1().StorageClasses().Get(ctx, class, metav1.GetOptions{}); err != nil {
-			return fmt.Errorf("reading the StorageClass: %w", err)
-		}
-		driver := classfence.DriverOf(t.class)
-		if strings.Contains(driver, "/") {
-			return fmt.Errorf("provisioner %s is not a CSI driver, and so has no fence", driver)
-		}
-		sidecarLease = leader.SanitizeName(coverage.LeasePrefix + strings.ToLower(driver))
-	}
-	t.installed, err = connection.Find(ctx, sidecarLease)
-	return err
-}
-
-// run returns the exit code, and what remains to be printed.
-func (t *test) run(ctx context.Context, namespace string) (int, error) {
-	if err := t.cleanUpEarlier(ctx); err != nil {
-		return exitError, err
-	}
-	if t.onlyCleanup {
-		t.sayf("Nothing is left of an earlier test in namespace %s.", t.installed.Namespace)
-		return 0, nil
-	}
-	node, err := t.prepare(ctx)
-	if err != nil {
-		return exitError, err
-	}
-	return t.testSorts(ctx, func(s shape) (int, error) { return t.playRound(ctx, namespace, node, s) })
-}
-
-// playRound tests one scratch volume, from its creation to its deletion.
-func (t *test) playRound(ctx context.Context, namespace string, node *v1.Node, s shape) (int, error) {
-	t.shape, t.seen = s, evidence{}
-	err := t.createRecord(context.WithoutCancel(ctx), namespace)
-	if err != nil {
-		return exitError, err
-	}
-	defer t.startHeartbeat(ctx)()
-	if err = t.gather(ctx, node); ctx.Err() != nil {
-		t.progress("Interrupted. If you interrupt the cleanup too, finish it with fence test --cleanup")
-		err = errInterrupted
-	}
-	return t.conclude(context.WithoutCancel(ctx), err)
 }

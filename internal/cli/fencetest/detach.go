@@ -32,7 +32,7 @@ func (t *test) detach(ctx context.Context, va *storagev1.VolumeAttachment) error
 	if err := detachfence.Detach(ctx, t.client.StorageV1().VolumeAttachments(), va); err != nil {
 		return fmt.Errorf("the volume cannot be fenced: %w", err)
 	}
-	return t.await(ctx, "the attacher of "+va.Spec.Attacher+" to acknowledge the detach", func() error { return t.checkDetached(ctx, va) })
+	return t.Await(ctx, "the attacher of "+va.Spec.Attacher+" to acknowledge the detach", func() error { return t.checkDetached(ctx, va) })
 }
 
 func (t *test) checkDetached(ctx context.Context, va *storagev1.VolumeAttachment) error {
@@ -53,7 +53,7 @@ func (t *test) unpin(ctx context.Context) error {
 		return nil
 	}
 	attachments := t.client.StorageV1().VolumeAttachments()
-	return t.await(ctx, "VolumeAttachment "+t.record.Attachment+" to be released", func() error {
+	return t.Await(ctx, "VolumeAttachment "+t.record.Attachment+" to be released", func() error {
 		va, err := attachments.Get(ctx, t.record.Attachment, metav1.GetOptions{})
 		if err != nil || !slices.Contains(va.Finalizers, detachfence.Finalizer) {
 			return ignoreNotFound(err)

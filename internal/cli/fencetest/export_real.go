@@ -2,12 +2,15 @@
 
 package fencetest
 
-import "github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+import (
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+)
 
 // This file lets test/suites/cephkernel judge a writer that runs without a cluster. No released program contains it.
 
 // Report is what the writer prints for each line of its input.
-type Report = report
+type Report = testpod.Report
 
 // A pass needs this many writes before and behind the fence.
 const (

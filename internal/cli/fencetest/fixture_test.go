@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	dynamicfake "k8s.io/client-go/dynamic/fake"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/addonsfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceaddress"
@@ -40,7 +41,7 @@ func inWorld(t *testing.T, run func(*testing.T, *world)) {
 			}})
 		}
 		w.test = &test{
-			options: options{node: "n1", image: "ours", timeout: time.Minute}, out: io.Discard, client: w.api, kind: classfence.Detach,
+			options: options{node: "n1", image: "ours", kind: classfence.Detach, Progress: statuscmd.Progress{Out: io.Discard, Timeout: time.Minute}}, client: w.api,
 			class: &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "fast"}, Provisioner: "csi.example.com"},
 			dynamic: dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), map[schema.GroupVersionResource]string{
 				addonsfence.Fences: "NetworkFenceList", addonsfence.Classes: "NetworkFenceClassList",
@@ -54,7 +55,7 @@ func inWorld(t *testing.T, run func(*testing.T, *world)) {
 
 // nextRun knows nothing of this one.
 func (w *world) nextRun() *test {
-	return &test{options: w.options, out: io.Discard, client: w.client, dynamic: w.dynamic, installed: w.installed}
+	return &test{options: w.options, client: w.client, dynamic: w.dynamic, installed: w.installed}
 }
 
 func (w *world) editNode(edit func(*v1.Node)) { fakeapi.Edit(w.api, "", "n1", edit) }

@@ -38,14 +38,14 @@ func (t *test) chooseAddresses(ctx context.Context, node *v1.Node, driver string
 	}
 	own := fenceaddress.Of(node, reports[node.Name], stated, published[node.Name])
 	if !own.IsComplete() {
-		t.progress("Warning: node %s may have further addresses, which no pass rules out; %s", node.Name, move.AddressAssumed.Row().Remedy)
+		t.Step("Warning: node %s may have further addresses, which no pass rules out; %s", node.Name, move.AddressAssumed.Row().Remedy)
 	}
 	return fenceaddress.Choose(own, all, func(string) (bool, error) { return true, nil })
 }
 
 // setNetworkFence checks the node again, since the writer may have taken minutes to start.
 func (t *test) setNetworkFence(ctx context.Context, source *v1.CSIPersistentVolumeSource) error {
-	ctx, cancel := context.WithTimeout(ctx, t.timeout)
+	ctx, cancel := context.WithTimeout(ctx, t.Timeout)
 	defer cancel()
 	node, err := t.getNode(ctx, t.record.Node)
 	if err != nil {
@@ -66,7 +66,7 @@ func (t *test) setNetworkFence(ctx context.Context, source *v1.CSIPersistentVolu
 	if err := t.patchRecord(ctx, recordKey, t.record.encode()); err != nil {
 		return err
 	}
-	t.progress("Waiting for the storage to block %s", strings.Join(fence.CIDRs, ", "))
+	t.Step("Waiting for the storage to block %s", strings.Join(fence.CIDRs, ", "))
 	if err = driver.Fence(ctx, fence); apierrors.IsForbidden(err) {
 		t.record.Network = nil // the user may list the objects, and so has failed to create one
 	}
@@ -81,7 +81,7 @@ func (t *test) liftNetworkFence(ctx context.Context) error {
 	if err := t.awaitUnmounted(ctx); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, t.timeout)
+	ctx, cancel := context.WithTimeout(ctx, t.Timeout)
 	defer cancel()
 	node, err := t.getNode(ctx, t.record.Node)
 	if err != nil {
@@ -91,7 +91,7 @@ func (t *test) liftNetworkFence(ctx context.Context) error {
 	if err := cmp.Or(checkNotFenced(node), driver.CheckSoleOwner(ctx, fence)); err != nil {
 		return err
 	}
-	t.progress("Waiting for the storage to allow %s again", strings.Join(fence.CIDRs, ", "))
+	t.Step("Waiting for the storage to allow %s again", strings.Join(fence.CIDRs, ", "))
 	if err := driver.Unfence(ctx, fence); err != nil {
 		return fmt.Errorf("lifting the network fence: %w", err)
 	}

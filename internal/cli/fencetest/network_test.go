@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/addonsfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -21,7 +22,7 @@ func (w *world) startWriter(t *testing.T) {
 	go w.acknowledgeFences(t)
 	wantError(t, w.createRecord(t.Context(), namespace), "")
 	w.kind, w.record.Node, w.record.Volume = classfence.Network, "n1", "scratch"
-	w.api.Add(w.newPod(writerRole, &v1.Node{}))
+	w.api.Add(w.newPod(testpod.Writer, &v1.Node{}))
 	w.editNode(func(n *v1.Node) { n.Status.VolumesInUse = []v1.UniqueVolumeName{"scratch"} })
 }
 

@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
@@ -34,7 +35,7 @@ func (t *test) checkDrained(ctx context.Context, node *v1.Node) error {
 		return fmt.Errorf("listing the pods of node %s: %w", node.Name, err)
 	}
 	for _, pod := range pods.Items {
-		isWriter := pod.Namespace == t.record.Namespace && pod.Name == t.record.podName(writerRole)
+		isWriter := pod.Namespace == t.record.Namespace && pod.Name == t.record.podName(testpod.Writer)
 		if !isWriter && t.mayHarm(&pod) {
 			return refuse("pod " + pod.Namespace + "/" + pod.Name + " is on it")
 		}
@@ -86,7 +87,7 @@ func (t *test) closeNode(ctx context.Context, scratch *storagev1.VolumeAttachmen
 	}
 	attachments := t.client.StorageV1().VolumeAttachments()
 	probe := &storagev1.VolumeAttachment{ObjectMeta: metav1.ObjectMeta{Name: t.record.Claim}, Spec: scratch.Spec}
-	return t.await(ctx, "node "+t.record.Node+" to get no other volumes", func() error {
+	return t.Await(ctx, "node "+t.record.Node+" to get no other volumes", func() error {
 		_, err := attachments.Create(ctx, probe, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		if err == nil || !strings.Contains(err.Error(), t.record.denialMarker()) {
 			return cmp.Or(err, errors.New("the admission policy is not in force yet"))
@@ -141,7 +142,7 @@ func (t *test) reopenNode(ctx context.Context) error {
 		return err
 	}
 	client := t.client.AdmissionregistrationV1()
-	err := t.await(ctx, "the admission policy "+recordName+" to be deleted", func() error {
+	err := t.Await(ctx, "the admission policy "+recordName+" to be deleted", func() error {
 		return errors.Join(
 			ignoreNotFound(client.ValidatingAdmissionPolicyBindings().Delete(ctx, recordName, metav1.DeleteOptions{})),
 			ignoreNotFound(client.ValidatingAdmissionPolicies().Delete(ctx, recordName, metav1.DeleteOptions{})))
@@ -156,7 +157,7 @@ func (t *test) reopenNode(ctx context.Context) error {
 var closedTaint = v1.Taint{Key: "ha-sidecar.io/fence-test", Effect: v1.TaintEffectNoSchedule}
 
 func (t *test) setTaint(ctx context.Context, tainted bool) error {
-	return t.await(ctx, "a change of the taint "+closedTaint.Key+" of node "+t.record.Node, func() error {
+	return t.Await(ctx, "a change of the taint "+closedTaint.Key+" of node "+t.record.Node, func() error {
 		node, err := t.getNode(ctx, t.record.Node)
 		if err != nil || slices.Contains(node.Spec.Taints, closedTaint) == tainted {
 			return err

@@ -13,7 +13,7 @@ import (
 )
 
 func TestWrongCommandLinesExitWith2(t *testing.T) {
-	for _, line := range []string{"tset", "test", "test a b", "test a --fence=power", "test a --fence=none", "test a --size=big", "test a --size=0", "test a --timeout=0"} {
+	for _, line := range []string{"tset", "test --fence=detach", "test a b", "test a --fence=power", "test a --fence=none", "test a --size=big", "test a --size=0", "test a --timeout=0"} {
 		var out strings.Builder
 		cmd := NewCommand()
 		cmd.SetOut(&out)
@@ -30,20 +30,17 @@ func TestUnsafeOrPointlessTestIsRefused(t *testing.T) {
 		"": func(w *world) {
 			w.kind, w.installed.Container.Args = "", []string{"--class-fences", "a=none,fast=detach"}
 		},
-		"declares no fence":      func(w *world) { w.kind = "" },
-		`"detatch"`:              func(w *world) { w.kind, w.class.Annotations = "", map[string]string{classfence.Annotation: "detatch"} },
-		"driver.longhorn.io":     func(w *world) { w.class.Provisioner = "driver.longhorn.io" },
-		"--node":                 func(w *world) { w.node = "" },
-		"--delete-emptydir-data": func(w *world) { w.editNode(func(n *v1.Node) { n.Spec.Unschedulable = false }) },
-		"--image":                func(w *world) { w.image = "" },
+		"not known to have a fence": func(w *world) { w.kind, w.class.Provisioner = "", "nfs.csi.k8s.io" },
+		`"detatch"`:                 func(w *world) { w.kind, w.class.Annotations = "", map[string]string{classfence.Annotation: "detatch"} },
+		"driver.longhorn.io":        func(w *world) { w.class.Provisioner = "driver.longhorn.io" },
+		"--image":                   func(w *world) { w.image = "" },
 		"PersistentVolume precious": func(w *world) {
 			w.api.Add(&v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "precious"}, Spec: v1.PersistentVolumeSpec{StorageClassName: "fast"}})
 		},
 	} {
 		inWorld(t, func(t *testing.T, w *world) {
 			change(w)
-			_, err := w.prepare(t.Context())
-			wantError(t, err, want)
+			wantError(t, w.prepare(t.Context()), want)
 		})
 	}
 }
@@ -62,8 +59,7 @@ func TestOnlyAPassOnItsNodeReplacesAFailure(t *testing.T) {
 			if code, err := w.conclude(t.Context(), nil); code != step.code || err != nil {
 				t.Fatalf("got %d, %v; want %d", code, err, step.code)
 			}
-			_, err := w.prepare(t.Context())
-			wantError(t, err, step.refusal)
+			wantError(t, w.prepare(t.Context()), step.refusal)
 		}
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -105,11 +106,11 @@ func (t *test) cleanUpEarlier(ctx context.Context) error {
 	if err != nil || !slices.Contains([]int{1, recordVersion}, t.record.Version) || !strings.HasPrefix(t.record.Claim, recordName+"-") {
 		return fmt.Errorf("ConfigMap %s/%s is no record of this version of fence test; run --cleanup with the version that made it", cm.Namespace, cm.Name)
 	}
-	t.progress("Found an earlier test; watching for %v whether it still runs", abandonedAfter)
+	t.Step("Found an earlier test; watching for %v whether it still runs", abandonedAfter)
 	select {
 	case <-time.After(abandonedAfter):
 	case <-ctx.Done():
-		return errInterrupted
+		return statuscmd.ErrInterrupted
 	}
 	cm.Data[heartbeatKey] = rand.String(8)
 	_, err = t.configMaps().Update(ctx, cm, metav1.UpdateOptions{})

@@ -12,17 +12,13 @@ import (
 	volumehelpers "k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// role is what a pod of the test does.
-type role string
-
 const (
-	writerRole role = "writer"
-	readerRole role = "reader"
-
 	containerName = "fence-test"
 	// imageUser is the USER of the Dockerfile.
 	imageUser = 65532
@@ -30,7 +26,7 @@ const (
 	stepsOfWriter = 4
 )
 
-func (r record) podName(role role) string { return r.Claim + "-" + string(role) }
+func (r record) podName(role testpod.Role) string { return r.Claim + "-" + string(role) }
 
 func (r record) meta(name string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Name: name, Namespace: r.Namespace, Labels: map[string]string{"app.kubernetes.io/name": recordName}}
@@ -50,18 +46,18 @@ func (t *test) newClaim() *v1.PersistentVolumeClaim {
 }
 
 // newPod puts the writer on the node, and the reader on any other.
-func (t *test) newPod(role role, node *v1.Node) *v1.Pod {
+func (t *test) newPod(role testpod.Role, node *v1.Node) *v1.Pod {
 	resources := v1.ResourceList{v1.ResourceCPU: resource.MustParse("100m"), v1.ResourceMemory: resource.MustParse("128Mi")}
 	pod := &v1.Pod{ObjectMeta: t.record.meta(t.record.podName(role)), Spec: v1.PodSpec{
-		RestartPolicy: v1.RestartPolicyNever, ActiveDeadlineSeconds: new(int64(stepsOfWriter * t.timeout.Seconds())), TerminationGracePeriodSeconds: new(int64(2)),
+		RestartPolicy: v1.RestartPolicyNever, ActiveDeadlineSeconds: new(int64(stepsOfWriter * t.Timeout.Seconds())), TerminationGracePeriodSeconds: new(int64(2)),
 		AutomountServiceAccountToken: new(false), ImagePullSecrets: t.installed.Pod.Spec.ImagePullSecrets,
 		NodeSelector: map[string]string{v1.LabelOSStable: "linux"},
 		SecurityContext: &v1.PodSecurityContext{
 			RunAsNonRoot: new(t.user != 0), RunAsUser: &t.user, FSGroup: &t.user, SeccompProfile: &v1.SeccompProfile{Type: v1.SeccompProfileTypeRuntimeDefault},
 		},
 		Containers: []v1.Container{{
-			Name: containerName, Image: t.image, ImagePullPolicy: t.installed.Container.ImagePullPolicy, Args: []string{"fence", podCommand, string(role)},
-			VolumeMounts: []v1.VolumeMount{{Name: "data", MountPath: mountPath}}, Resources: v1.ResourceRequirements{Requests: resources, Limits: resources},
+			Name: containerName, Image: t.image, ImagePullPolicy: t.installed.Container.ImagePullPolicy, Args: []string{"fence", testpod.Command, string(role)},
+			VolumeMounts: []v1.VolumeMount{{Name: "data", MountPath: testpod.MountPath}}, Resources: v1.ResourceRequirements{Requests: resources, Limits: resources},
 			SecurityContext: &v1.SecurityContext{
 				AllowPrivilegeEscalation: new(false), ReadOnlyRootFilesystem: new(true), Capabilities: &v1.Capabilities{Drop: []v1.Capability{"ALL"}},
 			},
@@ -69,10 +65,10 @@ func (t *test) newPod(role role, node *v1.Node) *v1.Pod {
 		Volumes: []v1.Volume{{Name: "data", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: t.record.Claim}}}},
 	}}
 	if c := &pod.Spec.Containers[0]; t.shape.block {
-		c.VolumeMounts, c.VolumeDevices = nil, []v1.VolumeDevice{{Name: "data", DevicePath: dataFile}}
+		c.VolumeMounts, c.VolumeDevices = nil, []v1.VolumeDevice{{Name: "data", DevicePath: testpod.DataFile}}
 	}
 	operator := v1.NodeSelectorOpNotIn
-	if role == writerRole {
+	if role == testpod.Writer {
 		operator = v1.NodeSelectorOpIn
 		pod.Spec.Tolerations = []v1.Toleration{{Key: v1.TaintNodeUnschedulable, Operator: v1.TolerationOpExists}}
 	}
@@ -93,7 +89,7 @@ func runPod[T any](ctx context.Context, t *test, pod *v1.Pod) (_ *v1.Pod, printe
 	if pod, err = pods.Create(ctx, pod, metav1.CreateOptions{}); err != nil {
 		return nil, printed, fmt.Errorf("creating a pod: %w", err)
 	}
-	err = t.await(ctx, "pod "+pod.Name+" to start", func() error {
+	err = t.Await(ctx, "pod "+pod.Name+" to start", func() error {
 		current, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
 		if err != nil {
 			return err
@@ -103,7 +99,7 @@ func runPod[T any](ctx context.Context, t *test, pod *v1.Pod) (_ *v1.Pod, printe
 		}
 		log, err := pods.GetLogs(pod.Name, &v1.PodLogOptions{Container: containerName, TailLines: new(int64(1))}).DoRaw(ctx)
 		if pod.Status.Phase == v1.PodFailed {
-			return permanentError{fmt.Errorf("it has failed: %s%.500s (the image must be an ha-sidecar that has fence test)", pod.Status.Message, log)}
+			return statuscmd.Permanent(fmt.Errorf("it has failed: %s%.500s (the image must be an ha-sidecar that has fence test)", pod.Status.Message, log))
 		}
 		if err != nil {
 			return err

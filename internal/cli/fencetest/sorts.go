@@ -83,13 +83,11 @@ func (t *test) testSorts(ctx context.Context, round func(shape) (int, error)) (c
 		if outcome, _ := judge(t.seen); outcome != classfence.Unproven {
 			tested = append(tested, t.seen.sort)
 		}
-		if code == 0 || last == exitFailed {
-			code = last
-		}
+		code = graver(code, last)
 	}
 	for _, s := range slices.DeleteFunc(samples, isTested) {
 		if s.lacksPass && len(tested) > 0 {
-			t.sayf("NOT TESTED: the class also has %s. Repeat the test: the driver chooses a volume's backend, and each result is kept. If the class no longer makes such volumes, use the power fence for them.", s.sort)
+			t.Say("NOT TESTED: the class also has %s. Repeat the test: the driver chooses a volume's backend, and each result is kept. If the class no longer makes such volumes, use the power fence for them.", s.sort)
 			code = cmp.Or(code, exitInconclusive)
 		}
 	}

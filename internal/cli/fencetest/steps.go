@@ -11,6 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -25,11 +27,11 @@ const (
 
 // gather fills t.seen as far as it gets.
 func (t *test) gather(ctx context.Context, node *v1.Node) error {
-	t.progress("Creating claim %s/%s, and a writer from image %s", t.record.Namespace, t.record.Claim, t.image)
+	t.Step("Creating claim %s/%s, and a writer from image %s", t.record.Namespace, t.record.Claim, t.image)
 	if _, err := t.client.CoreV1().PersistentVolumeClaims(t.record.Namespace).Create(ctx, t.newClaim(), metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("creating the scratch claim: %w", err)
 	}
-	pod, command, err := runPod[[]string](ctx, t, t.newPod(writerRole, node))
+	pod, command, err := runPod[[]string](ctx, t, t.newPod(testpod.Writer, node))
 	if err != nil {
 		return err
 	}
@@ -42,9 +44,9 @@ func (t *test) gather(ctx context.Context, node *v1.Node) error {
 		return errors.New("the claim has no volume of a CSI driver")
 	}
 	t.seen.sort = classfence.SortOf(pv)
-	t.progress("The volume stands for the %s of this class", t.seen.sort)
+	t.Step("The volume stands for the %s of this class", t.seen.sort)
 	writer := newSession(ctx, func(ctx context.Context, in io.Reader, out io.Writer) error {
-		return t.exec(ctx, pod, command, in, out)
+		return t.connection.Exec(ctx, pod, containerName, command, in, out)
 	})
 	err = t.fenceWriter(ctx, writer, pv)
 	writer.close(nil)
@@ -62,10 +64,10 @@ func (t *test) fenceWriter(ctx context.Context, writer *session, pv *v1.Persiste
 	if err := t.awaitWrite(ctx, writer, writesBefore); err != nil {
 		return err
 	}
-	if t.seen.before = t.seen.last; !t.seen.before.works() {
+	if t.seen.before = t.seen.last; !works(t.seen.before) {
 		return fmt.Errorf("a write failed before the fence: %s", t.seen.before.Error)
 	}
-	t.progress("The writer on node %s has synced %d writes; setting the %s fence", t.record.Node, t.seen.before.Succeeded, t.kind)
+	t.Step("The writer on node %s has synced %d writes; setting the %s fence", t.record.Node, t.seen.before.Succeeded, t.kind)
 	if err := writer.whileAnswering(ctx, func(ctx context.Context) error { return t.setFence(ctx, pv) }); err != nil {
 		return err
 	}
@@ -74,11 +76,11 @@ func (t *test) fenceWriter(ctx context.Context, writer *session, pv *v1.Persiste
 		return err
 	}
 	t.seen.atAck, t.seen.last = &atAck, atAck
-	t.progress("The fence is acknowledged; no write after number %d may arrive", atAck.Begun)
-	watch, cancel := context.WithTimeout(ctx, min(hangsAfter, t.timeout/2))
+	t.Step("The fence is acknowledged; no write after number %d may arrive", atAck.Begun)
+	watch, cancel := context.WithTimeout(ctx, min(hangsAfter, t.Timeout/2))
 	defer cancel()
 	err = t.awaitWrite(watch, writer, atAck.Begun+writesAfter)
-	if !errors.Is(err, errInterrupted) || ctx.Err() != nil {
+	if !errors.Is(err, statuscmd.ErrInterrupted) || ctx.Err() != nil {
 		return err
 	}
 	// Only a writer that still answers shows that its write hangs.
@@ -107,10 +109,10 @@ func (t *test) setFence(ctx context.Context, pv *v1.PersistentVolume) error {
 
 // awaitWrite waits until the write with a number has succeeded or failed.
 func (t *test) awaitWrite(ctx context.Context, writer *session, number int64) error {
-	return t.await(ctx, "the writer", func() error {
+	return t.Await(ctx, "the writer", func() error {
 		r, err := writer.ask()
 		if err != nil {
-			return permanentError{err}
+			return statuscmd.Permanent(err)
 		}
 		if t.seen.last = r; max(r.Succeeded, r.Failed) < number {
 			return fmt.Errorf("write %d has not returned", r.Begun)
@@ -122,23 +124,23 @@ func (t *test) awaitWrite(ctx context.Context, writer *session, number int64) er
 // stopWriter frees the volume for the reader. A network fence ends only after the unmount, which would otherwise flush
 // the refused writes.
 func (t *test) stopWriter(ctx context.Context) error {
-	t.progress("Of %d writes, number %d was the last to succeed; stopping the writer", t.seen.last.Begun, t.seen.last.Succeeded)
-	grace, cancel := context.WithTimeout(ctx, min(unmountGrace, t.timeout))
+	t.Step("Of %d writes, number %d was the last to succeed; stopping the writer", t.seen.last.Begun, t.seen.last.Succeeded)
+	grace, cancel := context.WithTimeout(ctx, min(unmountGrace, t.Timeout))
 	defer cancel()
-	if t.removePod(grace, writerRole) == nil && t.awaitUnmounted(grace) == nil {
+	if t.removePod(grace, testpod.Writer) == nil && t.awaitUnmounted(grace) == nil {
 		return errors.Join(t.unpin(ctx), t.liftNetworkFence(ctx))
 	}
 	if ctx.Err() != nil {
-		return errInterrupted
+		return statuscmd.ErrInterrupted
 	}
 	if outcome, _ := judge(t.seen); outcome == classfence.Failed {
 		return errors.New("the writer's node can still write, so no other node may mount the volume")
 	}
-	t.progress("Node %s has not unmounted the volume; it stays fenced while the volume leaves, as in a failover", t.record.Node)
+	t.Step("Node %s has not unmounted the volume; it stays fenced while the volume leaves, as in a failover", t.record.Node)
 	if err := t.recordStuckMount(ctx); err != nil {
 		return err
 	}
-	err := t.client.CoreV1().Pods(t.record.Namespace).Delete(ctx, t.record.podName(writerRole), metav1.DeleteOptions{GracePeriodSeconds: new(int64)})
+	err := t.client.CoreV1().Pods(t.record.Namespace).Delete(ctx, t.record.podName(testpod.Writer), metav1.DeleteOptions{GracePeriodSeconds: new(int64)})
 	if ignoreNotFound(err) != nil {
 		return fmt.Errorf("deleting the writer by force: %w", err)
 	}
@@ -170,13 +172,13 @@ func (t *test) readElsewhere(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.progress("Reading the volume from another node")
-	pod, arrived, err := runPod[int64](ctx, t, t.newPod(readerRole, node))
+	t.Step("Reading the volume from another node")
+	pod, arrived, err := runPod[int64](ctx, t, t.newPod(testpod.Reader, node))
 	if err != nil {
 		return err
 	}
 	t.seen.arrived = &arrived
-	t.progress("Node %s finds write %d on the volume", pod.Spec.NodeName, arrived)
+	t.Step("Node %s finds write %d on the volume", pod.Spec.NodeName, arrived)
 	return nil
 }
 

@@ -3,6 +3,7 @@ package fencetest
 import (
 	"fmt"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
@@ -13,15 +14,18 @@ const (
 	writesAfter = 50
 )
 
+// works reports whether a writer has shown that it could write.
+func works(r testpod.Report) bool { return r.Succeeded >= writesBefore && r.Failed == 0 }
+
 // evidence is what a test has seen. It has numbers of writes, and no times.
 type evidence struct {
 	// sort is that of the scratch volume.
 	sort classfence.Sort
 	// before is the writer's last report before the fence was asked for.
-	before report
+	before testpod.Report
 	// atAck answers a question that was sent after the acknowledgement, so every later write began behind the fence.
-	atAck *report
-	last  report
+	atAck *testpod.Report
+	last  testpod.Report
 	// hangs is true if the writes behind the fence have not all returned in their time.
 	hangs bool
 	// arrived is the write that another node has found on the volume.
@@ -39,7 +43,7 @@ func judge(e evidence) (classfence.Outcome, string) {
 		return classfence.Failed, fmt.Sprintf("write %d began after the fence was acknowledged, and reached the volume", *e.arrived)
 	case e.last.Succeeded > boundary:
 		return classfence.Failed, fmt.Sprintf("write %d began after the fence was acknowledged, and succeeded", e.last.Succeeded)
-	case !e.before.works():
+	case !works(e.before):
 		return classfence.Unproven, "the writer did not work before the fence"
 	case e.last.Failed < boundary+writesAfter && !e.hangs:
 		return classfence.Unproven, "the writer was lost before it had tried enough writes behind the fence"

@@ -8,14 +8,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
 // passing has write 20 in flight at the acknowledgement.
 func passing() evidence {
 	return evidence{
-		before: report{Begun: 10, Succeeded: 10}, atAck: &report{Begun: 20, Succeeded: 19},
-		last: report{Begun: 70, Succeeded: 19, Failed: 70}, arrived: new(int64(19)),
+		before: testpod.Report{Begun: 10, Succeeded: 10}, atAck: &testpod.Report{Begun: 20, Succeeded: 19},
+		last: testpod.Report{Begun: 70, Succeeded: 19, Failed: 70}, arrived: new(int64(19)),
 	}
 }
 
@@ -35,7 +36,7 @@ func TestVerdict(t *testing.T) {
 		"writes failed before the fence":      {func(e *evidence) { e.before.Failed = 3 }, inconclusive},
 		"the only write hangs, and arrives":   {func(e *evidence) { e.last, e.hangs, *e.arrived = *e.atAck, true, 20 }, inconclusive},
 		"a write hangs":                       {func(e *evidence) { e.last, e.hangs = *e.atAck, true }, passed},
-		"a write hangs, and arrives":          {func(e *evidence) { e.last, e.hangs, *e.arrived = report{Begun: 21, Succeeded: 20}, true, 21 }, failed},
+		"a write hangs, and arrives":          {func(e *evidence) { e.last, e.hangs, *e.arrived = testpod.Report{Begun: 21, Succeeded: 20}, true, 21 }, failed},
 		"a write hangs, and no node reads":    {func(e *evidence) { e.last, e.hangs, e.arrived = *e.atAck, true, nil }, inconclusive},
 		"the writer is lost":                  {func(e *evidence) { e.last = *e.atAck }, inconclusive},
 		"no second node":                      {func(e *evidence) { e.arrived = nil }, inconclusive},
@@ -52,13 +53,15 @@ func TestVerdict(t *testing.T) {
 func TestReaderFindsWhatTheWriterHasSynced(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		path := filepath.Join(t.TempDir(), "data")
-		serve := func(ctx context.Context, in io.Reader, out io.Writer) error { return serveWrites(ctx, path, in, out) }
+		serve := func(ctx context.Context, in io.Reader, out io.Writer) error {
+			return testpod.ServeWrites(ctx, path, in, out)
+		}
 		writer := newSession(t.Context(), serve)
 		wantError(t, w.awaitWrite(t.Context(), writer, writesBefore), "")
 		writer.close(nil)
 		var out strings.Builder
-		wantError(t, printArrived(path, &out), "")
-		if got, _ := strconv.ParseInt(strings.TrimSpace(out.String()), 10, 64); !w.seen.last.works() || got < w.seen.last.Succeeded {
+		wantError(t, testpod.PrintArrived(path, &out), "")
+		if got, _ := strconv.ParseInt(strings.TrimSpace(out.String()), 10, 64); !works(w.seen.last) || got < w.seen.last.Succeeded {
 			t.Errorf("read %d after %+v", got, w.seen.last)
 		}
 		_, err := newSession(t.Context(), serve).ask()

@@ -5,6 +5,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
@@ -16,6 +17,7 @@ func withAttacher(driver string, args ...string) func(*world) {
 		w.driver(driver, true, "fast")
 		pod := w.pod("csi", "controller-5d8f-a", "n1", "ReplicaSet", "pod-template-hash=5d8f")
 		pod.Spec.Containers = []v1.Container{{Name: "plugin"}, {Name: "attacher", Args: args}}
+		pod.Status = v1.PodStatus{Phase: v1.PodRunning}
 		w.lease("csi", attachers.LeaseName(driver), pod.Name, 15)
 	}
 }
@@ -24,8 +26,8 @@ func TestAttacherIsPreparedForTheDeathOfItsNode(t *testing.T) {
 	const (
 		cinder = "cinder.csi.openstack.org"
 		dell   = "csi-powerstore.dellemc.com"
-		setEnv = "kubectl set env deployment/controller -n csi -c attacher " + pingVariables
-		patch  = `"path":"/spec/template/spec/containers/1/args/-","value":"--reconcile-sync=87600h"`
+		setEnv = catalog.PingVariables
+		flag   = catalog.ReconcileFlag
 	)
 	shared := func(w *world) {
 		withAttacher(dell)(w)
@@ -41,12 +43,13 @@ func TestAttacherIsPreparedForTheDeathOfItsNode(t *testing.T) {
 		build      func(*world)
 		has, lacks string
 	}{
-		"Cinder":                    {withAttacher(cinder), patch, "one replica"},
-		"the flag is set already":   {withAttacher(cinder, reconcileFlag), setEnv, reconcileFlag},
-		"no second attach":          {withAttacher(dell), setEnv, reconcileFlag},
-		"a shared volume":           {shared, patch, "one replica"},
+		"Cinder":                    {withAttacher(cinder), "csi.attacher.extraArgs", "kubectl patch"},
+		"the flag is set already":   {withAttacher(cinder, flag), setEnv, flag},
+		"no second attach":          {withAttacher(dell), setEnv, flag},
+		"a shared volume":           {shared, flag, "one replica"},
 		"Trident":                   {withAttacher("csi.trident.netapp.io"), "Keep its one replica", "two replicas"},
-		"the attacher is not found": {func(w *world) { w.driver("csi.example.com", true, "fast") }, "Add the argument", "kubectl patch"},
+		"HPE has no election":       {withAttacher("csi.hpe.com"), "Keep its one replica", "two replicas"},
+		"the attacher is not found": {func(w *world) { w.driver("csi.example.com", true, "fast") }, "the argument", "kubectl patch"},
 		"no storage fence":          {withAttacher("driver.longhorn.io"), "", "Prepare the csi-attacher"},
 		"the fence is ruled out":    {ruledOut, "", "Prepare the csi-attacher"},
 		"the platform's driver":     {clusters["gke"], "", "Prepare the csi-attacher"},

@@ -52,6 +52,8 @@ type cluster struct {
 
 	// problems are those that status would report.
 	problems []status.Problem
+	// attachers are those that are not prepared for the failure of their nodes.
+	attachers []status.Attacher
 	// keptByBudgets names the pods whose eviction would be denied.
 	keptByBudgets []string
 }
@@ -86,9 +88,11 @@ func readCluster(ctx context.Context, client kubernetes.Interface, clk clock.Pas
 	c.problems, c.keptByBudgets = survey.Preview(caches, drivers, c.coveredPods())
 	// Without these, every attacher and webhook would seem to be down.
 	if c.knows("nodes", "pods", "leases") {
-		c.problems = append(c.problems, dependency.New(dependency.Config{
+		found := dependency.New(dependency.Config{
 			Client: client, Informers: caches, Elections: leases.Informer().GetStore(), Drivers: drivers, NetworkFenced: c.networkFenced, Clock: clk,
-		}).Check(ctx).Problems...)
+		}).Check(ctx)
+		c.problems = append(c.problems, found.Problems...)
+		c.attachers = found.Attachers
 	}
 	return c, ctx.Err()
 }

@@ -14,7 +14,6 @@ package initcmd
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -29,13 +28,13 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 const (
 	valuesFile       = "values.yaml"
 	powerFile        = "power.yaml"
-	defaultNamespace = "ha-sidecar"
+	defaultNamespace = release.DefaultName
 	exitFailed       = 1
 )
 
@@ -59,7 +58,8 @@ func New() *cobra.Command {
 			"It changes nothing in the cluster, and reads no Secret. The values start in observe mode, and declare no fence.",
 		Example: "  init                                                   print both files and the report\n" +
 			"  init --image=registry.example.com/ha-sidecar --dir=ha  write ha/values.yaml and ha/power.yaml\n" +
-			"  init --agent=proxmox -o power                          print a power file for VMs without provider IDs",
+			"  init --agent=proxmox -o power                          print a power file for VMs without provider IDs\n" +
+			"  init --agent=outlet -o power --dir=ha                  write ha/power.yaml for switched outlets",
 		Args:              cobra.NoArgs,
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
@@ -68,11 +68,11 @@ func New() *cobra.Command {
 	synonym := fs.Lookup("ha-sidecar-namespace")
 	synonym.Hidden = true
 	fs.StringVar(&o.image, "image", release.Image, "ha-sidecar's image in your registry; empty: fill it in later")
-	fs.StringVar(&o.agent, "agent", "", "platform of the nodes whose provider ID names none: "+strings.Join(agentspec.Names(), ", "))
+	fs.StringVar(&o.agent, "agent", "", "platform of the nodes whose provider ID names none: "+strings.Join(agentNames(), ", "))
 	fs.StringVar(&o.dir, "dir", "", "write "+valuesFile+" and "+powerFile+" into this directory; empty: print them")
 	fs.BoolVar(&o.force, "force", false, "overwrite the files in --dir")
-	fs.StringVarP(&o.output, "output", "o", "", "values or power: print only that file, and the report on standard error")
-	for flag, words := range map[string][]string{"agent": agentspec.Names(), "output": outputs} {
+	fs.StringVarP(&o.output, "output", "o", "", "values or power: print only that file, and the report on standard error; with --dir, write only the power file")
+	for flag, words := range map[string][]string{"agent": agentNames(), "output": outputs} {
 		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
 	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -81,7 +81,7 @@ func New() *cobra.Command {
 		if err := o.check(); err != nil {
 			return err
 		}
-		if err := o.run(cmd.Context(), connection, cmd.OutOrStdout(), cmd.ErrOrStderr()); err != nil {
+		if err := o.run(cmd, connection); err != nil {
 			return statuscmd.WithCode(exitFailed, err)
 		}
 		return nil
@@ -89,31 +89,16 @@ func New() *cobra.Command {
 	return cmd
 }
 
-// NewCheckPower returns the command that checks a power file once the user has completed it.
-func NewCheckPower(check func(path string) error) *cobra.Command {
-	return &cobra.Command{
-		Use:   "check-power FILE",
-		Short: "Check a power file, without contacting a cluster or a device",
-		Args:  cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := check(args[0]); err != nil {
-				return statuscmd.WithCode(exitFailed, err)
-			}
-			return show(cmd.OutOrStdout(), "The power file is valid. No address or password was tried.\nIf it names a fence_* agent or a script, ha-sidecar's container must have that program.\n")
-		},
-	}
-}
-
 func (o *options) check() error {
 	o.image = strings.TrimSpace(o.image)
 	o.agent, o.output = strings.ToLower(strings.TrimSpace(o.agent)), strings.ToLower(strings.TrimSpace(o.output))
 	switch {
-	case o.agent != "" && !slices.Contains(agentspec.Names(), o.agent):
-		return fmt.Errorf("--agent=%s: use one of %s; %s has the other agents", o.agent, strings.Join(agentspec.Names(), ", "), powerPage)
+	case o.agent != "" && !slices.Contains(agentNames(), o.agent):
+		return fmt.Errorf("--agent=%s: use one of %s; %s has the other agents", o.agent, strings.Join(agentNames(), ", "), powerPage)
 	case o.output != "" && !slices.Contains(outputs, o.output):
 		return fmt.Errorf("--output=%s: use values or power, or --dir to write both files", o.output)
-	case o.output != "" && o.dir != "":
-		return errors.New("--output prints one file, and --dir writes both: use one of them")
+	case o.output == "values" && o.dir != "":
+		return errors.New("--output=values prints that file, and --dir writes both: use one of them")
 	case o.force && o.dir == "":
 		return errors.New("--force needs --dir")
 	case o.dir == "~", strings.HasPrefix(o.dir, "~/"):
@@ -124,7 +109,8 @@ func (o *options) check() error {
 	return release.CheckImage(o.image)
 }
 
-func (o *options) run(ctx context.Context, connection *statuscmd.Connection, stdout, stderr io.Writer) error {
+func (o *options) run(cmd *cobra.Command, connection *statuscmd.Connection) error {
+	ctx, stdout, stderr := cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()
 	client, _, err := connection.Open(ctx)
 	if err != nil {
 		return err
@@ -134,6 +120,8 @@ func (o *options) run(ctx context.Context, connection *statuscmd.Connection, std
 		return err
 	}
 	switch p := makePlan(c, *o); {
+	case o.dir != "" && o.output == "power":
+		return o.writePowerFile(cmd, p)
 	case o.dir != "":
 		if err := o.writeFiles(p); err != nil {
 			return err
@@ -156,6 +144,35 @@ func show(w io.Writer, text string) error {
 }
 
 func (o *options) pathOf(file string) string { return filepath.Join(o.dir, file) }
+
+// writePowerFile adds the power fence to an installation, whose values stay as they are.
+func (o *options) writePowerFile(cmd *cobra.Command, p plan) error {
+	path := o.pathOf(powerFile)
+	next := status.Next{
+		Why:     "Complete each line of " + path + " that says " + fillIn + ". This then checks the file, and stores it in a Secret.",
+		Command: "kubectl ha-sidecar power apply " + release.ShellWord(path),
+	}
+
+	if len(p.entries) == 0 {
+		return errors.New("no node was found that a built-in agent can switch; " + powerPage + " has the other agents")
+	}
+	if _, err := os.Lstat(path); err == nil && !o.force {
+		return statuscmd.WithNext(fmt.Errorf("%s exists, so nothing was written; add --force to overwrite it", path), next)
+	}
+
+	if err := os.MkdirAll(o.dir, 0o755); err != nil {
+		return fmt.Errorf("creating --dir: %w", err)
+	}
+	if err := replaceFile(path, p.powerText(), 0o600); err != nil { // the user will add passwords
+		return err
+	}
+
+	if err := show(cmd.OutOrStdout(), fmt.Sprintf("Wrote %s.\n\n%s\n", path, strings.TrimSpace(p.powerReportText()))); err != nil {
+		return err
+	}
+	statuscmd.PrintNext(cmd, next)
+	return nil
+}
 
 // writeFiles writes neither file if one is in the way.
 func (o *options) writeFiles(p plan) error {

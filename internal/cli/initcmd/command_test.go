@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 )
 
 func TestNothingIsOverwrittenWithoutForce(t *testing.T) {
@@ -35,6 +37,35 @@ func TestEachFileCanBeRedirected(t *testing.T) {
 	}
 }
 
+func TestOutletsAreAddedToAnInstallationWithoutNewValues(t *testing.T) {
+	serve(t, clusters["k3s-longhorn"])
+	t.Chdir(t.TempDir())
+	const next = "\nNext: kubectl ha-sidecar power apply ha/power.yaml\n"
+
+	// The second run finds the file, and leads on to the same step.
+	for _, code := range []int{0, 1} {
+		if stdout, _ := run(t, code, "--agent=outlet", "-o", "power", "--dir=ha"); !strings.HasSuffix(stdout, next) {
+			t.Errorf("init ends with\n%s", stdout)
+		}
+	}
+	if files, _ := os.ReadDir("ha"); len(files) != 1 {
+		t.Errorf("init has written %v", files)
+	}
+
+	if powerfence.CheckFileForImage("ha/power.yaml") == nil {
+		t.Error("the file is accepted with its blanks")
+	}
+	filled := strings.NewReplacer("agent: ''", "agent: fence_netio", "''", "x").Replace(contentOf(t, "ha/power.yaml"))
+	for _, plug := range []string{"1", "2", "3"} {
+		filled = strings.Replace(filled, "plug: x", "plug: "+plug, 1)
+	}
+	must(t, os.WriteFile("ha/power.yaml", []byte(filled), 0o600))
+	must(t, powerfence.CheckFileForImage("ha/power.yaml"))
+	if strings.Count(filled, "outlet: true") != 3 || !powerfence.NeedsLargerImage([]byte(filled)) {
+		t.Errorf("want three outlets that need the larger image:\n%s", filled)
+	}
+}
+
 func TestFailedListGivesNoPlan(t *testing.T) {
 	serve(t, func(w *world) { w.failures = map[string]error{"pods": apierrors.NewInternalError(errors.New("etcd"))} })
 	if stdout, stderr := run(t, 1); stdout != "" || !strings.Contains(stderr, "listing pods") {
@@ -46,7 +77,7 @@ func TestWrongCommandLinesAreRefused(t *testing.T) {
 	serve(t, func(*world) {})
 	t.Chdir(t.TempDir())
 	for line, want := range map[string]string{
-		"eks": "eks", "--agent=ipmi": "redfish, proxmox", "-o yaml": "values or power", "-o power --dir=ha": "one of them", "--force": "needs --dir",
+		"eks": "eks", "--agent=ipmi": "redfish, proxmox", "-o yaml": "values or power", "-o values --dir=ha": "one of them", "--force": "needs --dir",
 		"--image=https://example.com/ha": "--image", "--image=ha:": "--image", "-n Shop": "--namespace", "--dir=~/ha": "$HOME",
 	} {
 		if _, stderr := run(t, 2, strings.Fields(line)...); !strings.Contains(stderr, want) {

@@ -38,10 +38,10 @@ func (p *planner) imageSteps() []step {
 	}
 
 	names := sets.List(platforms)
-	argument := shellWord(strings.Join(names, ","))
-	command := "make image IMAGE=" + shellWord(image) + " PLATFORM=" + argument + " PUSH=1"
+	argument := release.ShellWord(strings.Join(names, ","))
+	command := "make image IMAGE=" + release.ShellWord(image) + " PLATFORM=" + argument + " PUSH=1"
 	if len(names) > 1 {
-		command = "docker buildx build --target ha-sidecar --platform " + argument + " --tag " + shellWord(image) + " --push ."
+		command = "docker buildx build --target ha-sidecar --platform " + argument + " --tag " + release.ShellWord(image) + " --push ."
 	}
 
 	return []step{{

@@ -5,13 +5,10 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/inject"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
-
-// defaultKubeletDir is the default of both the kubelet and the chart.
-const defaultKubeletDir = "/var/lib/kubelet"
 
 // usualKubeletDirs has the directories of the distributions that do not use the default.
 var usualKubeletDirs = map[distribution]setting{
@@ -33,14 +30,14 @@ func (p *planner) kubeletDirs() []string {
 		if !move.HasStarted(pod) || !move.IsOwnedBy(pod, "DaemonSet") || windows.Has(pod.Spec.NodeName) {
 			continue
 		}
-		if dir := inject.KubeletDirOf(pod.Spec.Volumes); path.IsAbs(dir) && dir != "/" {
+		if dir := kube.KubeletDirOf(pod.Spec.Volumes); path.IsAbs(dir) && dir != "/" {
 			dirs.Insert(dir)
 		}
 	}
 
 	// On MicroK8s the default is only a link to the directory below which volumes are mounted.
 	if p.distribution == microK8s {
-		dirs.Delete(defaultKubeletDir)
+		dirs.Delete(kube.DefaultKubeletDir)
 	}
 	return sets.List(dirs)
 }
@@ -60,7 +57,7 @@ func (p *planner) nodeMonitorValues() []setting {
 	}
 
 	if dirs := p.kubeletDirs(); len(dirs) == 1 {
-		if dirs[0] == defaultKubeletDir {
+		if dirs[0] == kube.DefaultKubeletDir {
 			return nil
 		}
 		return []setting{section("nodeMonitor", set("kubeletDir", scalar(dirs[0]), "The node plugins of your drivers register with the kubelet below this directory."))}

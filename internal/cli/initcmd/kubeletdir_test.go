@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
 
 func TestKubeletDirIsReadFromTheNodePlugins(t *testing.T) {
@@ -15,8 +17,8 @@ func TestKubeletDirIsReadFromTheNodePlugins(t *testing.T) {
 	}{
 		"a moved directory":      {dirs: []string{"/data/kubelet", "/data/kubelet"}, has: "kubeletDir: /data/kubelet", lacks: "different directories"},
 		"k0s, moved":             {version: "v1.33.4+k0s", dirs: []string{"/data/kubelet"}, has: "kubeletDir: /data/kubelet", lacks: "/var/lib/k0s"},
-		"k0s, with the default":  {version: "v1.33.4+k0s", dirs: []string{defaultKubeletDir}, lacks: "kubeletDir"},
-		"MicroK8s, by its link":  {label: "microk8s.io/cluster=true", dirs: []string{defaultKubeletDir}, has: "kubeletDir: /var/snap/", lacks: "different directories"},
+		"k0s, with the default":  {version: "v1.33.4+k0s", dirs: []string{kube.DefaultKubeletDir}, lacks: "kubeletDir"},
+		"MicroK8s, by its link":  {label: "microk8s.io/cluster=true", dirs: []string{kube.DefaultKubeletDir}, has: "kubeletDir: /var/snap/", lacks: "different directories"},
 		"plugins that disagree":  {dirs: []string{"/a", "/b"}, has: "different directories of the kubelet: /a, /b", lacks: "kubeletDir:"},
 		"a plugin under Windows": {label: v1.LabelOSStable + "=windows", dirs: []string{`\k`}, lacks: "kubeletDir"},
 	} {

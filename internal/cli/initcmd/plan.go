@@ -21,7 +21,9 @@ type plan struct {
 	entries []entry
 	// warnings qualify both files. Like the other parts of the report, they are whole sentences.
 	warnings, found, unprotected, advice []string
-	steps                                []step
+	// foundMachines and platformAdvice are the parts of found and advice that concern the power file.
+	foundMachines, platformAdvice []string
+	steps                         []step
 }
 
 // planner is the state of one call of makePlan.
@@ -56,7 +58,7 @@ func makePlan(c *cluster, o options) plan {
 }
 
 func (p *planner) checkInputs() {
-	if namespaces := p.installedIn(); len(namespaces) > 0 {
+	if namespaces := p.installedIn(); len(namespaces) > 0 && p.output != "power" {
 		p.warnings = append(p.warnings, "ha-sidecar cluster already has a Lease in "+named("namespace", namespaces)+", and a cluster can have only one installation. "+
 			"These files do not have its settings: applied as they are, they would return it to observe mode and remove its fences.")
 	}
@@ -69,7 +71,7 @@ func (p *planner) checkInputs() {
 	if len(p.csiDrivers) == 0 && p.knows("csidrivers") {
 		p.warnings = append(p.warnings, "The cluster has no CSIDriver, so no pod can be protected. Run init again once your storage is installed.")
 	}
-	if p.agent != "" && !p.usesAgent(p.agent) {
+	if p.agent != "" && p.agent != outletAgent && !p.usesAgent(p.agent) {
 		p.warnings = append(p.warnings, "--agent="+p.agent+" has no effect, because it applies only to nodes whose provider ID names no known platform.")
 	}
 }
@@ -100,11 +102,13 @@ func (p *planner) checkMachines() {
 		if len(p.nodes) == 1 {
 			limits.add("there is no other node to move to.", m.Name)
 		}
-		if m.platform.advice != "" && !slices.Contains(p.advice, m.platform.advice) {
-			p.advice = append(p.advice, m.platform.advice)
+		if m.platform.advice != "" && !slices.Contains(p.platformAdvice, m.platform.advice) {
+			p.platformAdvice = append(p.platformAdvice, m.platform.advice)
 		}
 	}
-	p.found = append(p.found, found.sentences("Node")...)
+	p.foundMachines = found.sentences("Node")
+	p.found = append(p.found, p.foundMachines...)
+	p.advice = append(p.advice, p.platformAdvice...)
 	p.unprotected = append(p.unprotected, limits.sentences("Node")...)
 	if len(p.nodes) > 2 {
 		p.unprotected = append(p.unprotected, "A failure of several nodes at once, if they are more than 20% of all nodes. Only machines that are known to be off are exempt from that limit.")

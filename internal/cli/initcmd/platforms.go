@@ -85,15 +85,24 @@ var (
 	autoMode   = platform{name: "EKS Auto Mode", limit: "AWS manages the instance, so the power fence cannot stop it."}
 	otherCloud = platform{name: "a platform that init does not know", limit: noAgent + " If one of the agents fits after all, name it with --agent."}
 	unnamed    = platform{
-		name:  "nothing names the platform, so the power file assumes servers with a Redfish BMC. For VMs, run init again with --agent",
+		name:  "nothing names the platform, so the power file assumes servers with a Redfish BMC. For VMs or switched outlets, run init again with --agent",
 		agent: catalog.BareMetal.Agent, limit: catalog.BareMetal.DeadHost,
 	}
+	withOutlets = platform{name: "the power file assumes a switched outlet for each. For a BMC or for VMs, run init again with another --agent", agent: outletAgent}
 	// neutralSchemes are of provider IDs that a distribution makes up on any platform.
 	neutralSchemes = []string{"", "k3s", "rke2", "talos", "eks-hybrid"}
 )
 
 // platformOf believes the provider ID, then the user's agent, then the node's drivers. csiNode may be nil.
 func platformOf(node *v1.Node, csiNode *storagev1.CSINode, agent string) platform {
+	p := recognize(node, csiNode, agent)
+	if agent == outletAgent && p.agent == catalog.BareMetal.Agent {
+		return withOutlets
+	}
+	return p
+}
+
+func recognize(node *v1.Node, csiNode *storagev1.CSINode, agent string) platform {
 	switch computeType := node.Labels["eks.amazonaws.com/compute-type"]; {
 	case computeType == "fargate", node.Labels["type"] == "virtual-kubelet":
 		return serverless

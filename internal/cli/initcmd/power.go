@@ -11,6 +11,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
+// outletAgent stands for the agent of any power strip, which the user names.
+const outletAgent = "outlet"
+
+// agentNames returns the values of --agent.
+func agentNames() []string { return append(agentspec.Names(), outletAgent) }
+
 // entry is one of the power file's devices. It has either node or providerID.
 type entry struct {
 	node, providerID string
@@ -102,6 +108,10 @@ func clearSharedPlugs(entries []entry) {
 
 // parameters returns the lines of an entry. One that inherits has only those that name its machine.
 func (e entry) parameters(inherits bool) (lines []setting) {
+	if e.agent == outletAgent {
+		return outletParameters(inherits)
+	}
+
 	spec, _ := agentspec.Lookup(e.agent)
 	for _, q := range spec.Parameters {
 		value, isOwn := e.own[q.Name]
@@ -113,9 +123,31 @@ func (e entry) parameters(inherits bool) (lines []setting) {
 		}
 	}
 	if _, isSelfHosted := spec.Parameter(agentspec.IP); isSelfHosted && !inherits {
-		lines = append(lines, offer(agentspec.CACert, "/etc/ha-sidecar/power/ca.crt", "Add a private CA, or a factory certificate, to the Secret with --from-file=ca.crt."))
+		lines = append(lines, offer(agentspec.CACert, "/etc/ha-sidecar/power/ca.crt", "For a private CA, or a factory certificate, also give ca.crt to kubectl ha-sidecar power apply."))
 	}
 	return lines
+}
+
+func outletParameters(inherits bool) []setting {
+	plug := setting{key: agentspec.Plug, missing: "the number of the outlet that has this machine's cord"}
+	if inherits {
+		return []setting{plug}
+	}
+
+	return []setting{
+		{key: agentspec.IP, missing: "the power strip's address"}, plug,
+		{key: agentspec.Username, missing: "its user; with SNMP, write community in place of username and password"},
+		{key: agentspec.Password, missing: "the user's password, in quotes"},
+		set("power_wait", "5", "This gives the power supply five seconds to run empty."),
+	}
+}
+
+// device returns the lines of an entry that say what switches the machine.
+func (e entry) device() []setting {
+	if e.agent != outletAgent {
+		return []setting{{key: "agent", value: e.agent}}
+	}
+	return []setting{{key: "agent", missing: "the agent of your power strip, such as fence_apc_snmp or fence_netio"}, {key: "outlet", value: "true"}}
 }
 
 func (e entry) isIncomplete() bool {
@@ -123,6 +155,11 @@ func (e entry) isIncomplete() bool {
 }
 
 func (e entry) reason() string {
+	if e.agent == outletAgent {
+		return "Each power cord needs an entry. No battery or UPS may sit between an outlet and its machine, which must start when power returns: see docs/setup/power/outlet.md. " +
+			"The later entries inherit this one's other parameters."
+	}
+
 	rights := " docs/setup/power/" + e.agent + ".md has the least permissions."
 	if e.agent == agentspec.Proxmox && e.own[agentspec.Plug] == "{{uuid}}" {
 		rights += " The agent reads every VM that its token sees, and switches none while the host of one is down. So put those VMs under HA."

@@ -22,8 +22,7 @@ const (
 var (
 	plainScalar = regexp.MustCompile(`^[a-z/][a-z0-9./-]*$`)
 	// keywords are no text in YAML 1.1, which Helm reads.
-	keywords  = []string{"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
-	plainWord = regexp.MustCompile(`^[\w./=-]+$`)
+	keywords = []string{"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
 )
 
 // scalar returns YAML for a text. Go's escapes are a subset of YAML's.
@@ -32,13 +31,6 @@ func scalar(text string) string {
 		return text
 	}
 	return strconv.QuoteToASCII(text)
-}
-
-func shellWord(text string) string {
-	if plainWord.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
 type printer struct{ lines []string }
@@ -131,7 +123,7 @@ func (p *plan) powerText() string {
 			w.comment("  ", e.reason())
 		}
 		w.line("  - " + selector)
-		w.settings("    ", []setting{{key: "agent", value: e.agent}, parameters})
+		w.settings("    ", append(e.device(), parameters))
 	}
 	return w.String()
 }
@@ -149,6 +141,14 @@ func (p *plan) reportText() string {
 			w.line("       " + command)
 		}
 	}
+	return w.String()
+}
+
+// powerReportText is the part of the report that matters for the power file alone.
+func (p *plan) powerReportText() string {
+	var w printer
+	w.list("Found", p.foundMachines)
+	w.list("Before you switch a machine off", p.platformAdvice)
 	return w.String()
 }
 

@@ -4,10 +4,9 @@ import (
 	"slices"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
-
-const statusCommand = "kubectl ha-sidecar status -A"
 
 type step struct {
 	text     string
@@ -25,7 +24,7 @@ func (p *planner) chooseSteps() (steps []step) {
 	if namespaces := p.installedIn(); len(namespaces) > 0 {
 		steps = append(steps, step{
 			"Do not install again. Compare these files with your release's settings, and copy what you want.",
-			[]string{statusCommand, "helm list -n " + shellWord(namespaces[0]), "helm get values RELEASE -n " + shellWord(namespaces[0])},
+			[]string{statuscmd.AskAgain, "helm list -n " + release.ShellWord(namespaces[0]), "helm get values RELEASE -n " + release.ShellWord(namespaces[0])},
 		})
 		return append(steps, p.attacherSteps()...)
 	}
@@ -34,20 +33,20 @@ func (p *planner) chooseSteps() (steps []step) {
 		steps = append(steps, step{text: "Fill in the image in " + valuesFile + "."})
 	}
 	steps = append(steps, p.installStep())
-	steps = append(steps, p.attacherSteps()...)
 	if len(p.fences) > 0 {
 		steps = append(steps, step{
-			"Drain a node. For each StorageClass that you use, run the test that " + valuesFile + " names. If it passes, uncomment the line of that class. Then uncordon the node.",
-			[]string{"kubectl drain DRAINED_NODE --ignore-daemonsets --delete-emptydir-data"},
+			"Test the storage's fences. A pass declares the fence of a driver that ha-sidecar knows. To keep that in Git too, uncomment the line of that class in " + valuesFile + ".",
+			[]string{"kubectl ha-sidecar fence test"},
 		})
 	}
 	if len(p.entries) > 0 {
 		steps = append(steps, p.powerStep())
 	}
-	return append(steps,
-		step{"Apply your changes, and correct what status reports.", []string{p.helm("upgrade"), p.rolloutStatus(), statusCommand}},
-		step{text: "Set failover.mode to enforce in " + valuesFile + ", uncomment the line scope, and repeat the previous step. " +
-			"Prove a failover with the drill of docs/guide.md. Then remove the line scope, to protect all pods."})
+	steps = append(steps, step{
+		"Set failover.mode to enforce in " + valuesFile + ", and apply your changes. status then names each further step.",
+		[]string{p.helm("upgrade"), p.rolloutStatus(), statuscmd.AskAgain},
+	})
+	return append(steps, p.attacherSteps()...)
 }
 
 // rolloutStatus waits for the replicas alone. Helm's --wait also waits for the node monitor, and can fail while a node is down.
@@ -56,7 +55,7 @@ func (p *planner) rolloutStatus() string {
 }
 
 func (p *planner) helm(verb string) string {
-	return "helm " + verb + " ha-sidecar " + release.Chart() + " -n " + p.namespace + " -f " + shellWord(p.pathOf(valuesFile))
+	return "helm " + verb + " ha-sidecar " + release.Chart() + " -n " + p.namespace + " -f " + release.ShellWord(p.pathOf(valuesFile))
 }
 
 func (p *planner) installStep() step {
@@ -87,10 +86,7 @@ func (p *planner) powerStep() step {
 		text += " Create the IAM role that " + valuesFile + " describes."
 	}
 	return step{
-		text + " Check the file, create the Secret, and uncomment the line power in " + valuesFile + ".",
-		[]string{
-			"kubectl ha-sidecar check-power " + shellWord(p.pathOf(powerFile)),
-			"kubectl -n " + p.namespace + " create secret generic power " + shellWord("--from-file="+p.pathOf(powerFile)) + " --dry-run=client -o yaml | kubectl apply --server-side -f -",
-		},
+		text + " Store the file in its Secret, and uncomment the line power in " + valuesFile + ".",
+		[]string{"kubectl ha-sidecar power apply " + release.ShellWord(p.pathOf(powerFile))},
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -137,7 +138,7 @@ func (c *cluster) mayUseDetach(class *storagev1.StorageClass) bool {
 }
 
 func testCommand(class *storagev1.StorageClass, kind classfence.Kind) string {
-	return fmt.Sprintf("kubectl ha-sidecar fence test %s --fence=%s --node=DRAINED_NODE", shellWord(class.Name), kind)
+	return fmt.Sprintf("kubectl ha-sidecar fence test %s --fence=%s", release.ShellWord(class.Name), kind)
 }
 
 // checkPods finds what shows without a forecast. Placement and opt-outs are left to status.

@@ -1,6 +1,7 @@
 package initcmd
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -57,7 +58,7 @@ func (p *planner) chooseValues() []setting {
 func (p *planner) clusterValues() []setting {
 	values := []setting{set("enabled", "true", "One installation covers all CSI drivers, which keep their own sidecars.")}
 	if len(p.entries) > 0 {
-		values = append(values, offer("power", "{secretName: power}", "The power fence switches a failed node's machine off. It needs "+powerFile+" in this Secret."))
+		values = append(values, p.powerValue())
 	}
 	if len(p.fences) > 0 {
 		values = append(values, setting{
@@ -66,6 +67,16 @@ func (p *planner) clusterValues() []setting {
 		})
 	}
 	return values
+}
+
+func (p *planner) powerValue() setting {
+	reason := "The power fence switches a failed node's machine off. It needs " + powerFile + " in this Secret."
+	if !p.usesAgent(outletAgent) {
+		return offer("power", "{secretName: power}", reason)
+	}
+
+	repository, _, _ := release.SplitImage(cmp.Or(p.image, "registry.example.com/ha-sidecar"))
+	return offer("power", "{secretName: power, image: {repository: "+scalar(repository+"-agents")+"}}", reason+" An outlet's agent is in the image of make image-agents.")
 }
 
 func (p *planner) sidecarValues() []setting {

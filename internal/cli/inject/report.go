@@ -163,7 +163,7 @@ func (p *plan) describeFenceSteps() (steps []string) {
 		steps = append(steps, "The fence is set only for a node whose addresses the node monitor has reported, or --arg=--fence-addresses states.")
 	}
 
-	const test = "kubectl ha-sidecar fence test STORAGECLASS --node=DRAINED_NODE"
+	const test = "kubectl ha-sidecar fence test"
 	switch {
 	case !p.flags.requiresProof():
 		steps = append(steps, "With --require-proof=false, a fence that does not work lets two nodes write to one volume. Test it: "+test)

@@ -11,6 +11,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 )
 
@@ -101,22 +102,9 @@ func (o *objects) nodePlugins(driver string) []*workload {
 	return filter(plugins, func(w *workload) bool { return w.mentions(driver) })
 }
 
-// KubeletDirOf returns the kubelet's directory if one of a pod's volumes is the kubelet's registry of plugins, or else "".
-func KubeletDirOf(volumes []v1.Volume) string {
-	for _, volume := range volumes {
-		if volume.HostPath == nil {
-			continue
-		}
-		if dir := path.Clean(strings.ReplaceAll(volume.HostPath.Path, `\`, "/")); path.Base(dir) == "plugins_registry" {
-			return path.Dir(dir)
-		}
-	}
-	return ""
-}
-
 // kubeletDir returns the directory below which a node plugin registers, or "" for any other workload.
 func (w *workload) kubeletDir() string {
-	if dir := KubeletDirOf(w.pod().Volumes); dir != "" {
+	if dir := kube.KubeletDirOf(w.pod().Volumes); dir != "" {
 		return dir
 	}
 

@@ -8,7 +8,10 @@
 //	workload.go     narrows the reports to a StatefulSet, a Deployment or a claim
 //	leaderless.go   finds the pods that are down while no leader answers
 //	join.go         makes one status of the reports
+//	next.go         finds the next step of the set-up, with what release.go has read of the chart's objects
 //	screen*.go      print it for people, with the means of printer.go; encode.go prints it for programs
+//
+// The plugin's other commands use connection.go, exec.go, progress.go and prompt.go.
 package statuscmd
 
 import (
@@ -73,6 +76,10 @@ func Exit(cmd *cobra.Command, err error) int {
 		cmd.PrintErrf("error: %s; see %s --help\n", message, cmd.CommandPath())
 	case exit.err != nil:
 		cmd.PrintErrf("error: %s\n", message)
+	}
+
+	if failure, hasNext := errors.AsType[nextError](exit.err); hasNext {
+		PrintNext(cmd, failure.next)
 	}
 	return exit.code
 }
@@ -145,7 +152,8 @@ func newCommand(clk clock.PassiveClock) *cobra.Command {
 		Use:   "status [pod/NAME | sts/NAME | deploy/NAME | pvc/NAME | node/NAME]",
 		Short: "Show which stateful pods are down, which are protected, and what is set up wrongly",
 		Long: "status shows which stateful pods are down, and which would be moved if their node failed now. It asks\n" +
-			"the leader of each ha-sidecar in the cluster, through a port-forward, and changes nothing.\n\n" +
+			"the leader of each ha-sidecar in the cluster, through a port-forward, and changes nothing. Until all pods\n" +
+			"are protected, its last line has the command for the next step.\n\n" +
 			"Exit codes:\n" +
 			"  0  each pod shown is protected or left out on purpose, and there are at most warnings\n" +
 			"  1  there was no answer\n" +
@@ -208,10 +216,14 @@ func (o *options) run(cmd *cobra.Command, args []string) error {
 		return o.keepWatching(cmd, about)
 	}
 	s, err := o.ask(cmd.Context(), about)
+	s.Next = forContext(cmd, s.Next)
 	if err == nil || len(s.Down) > 0 {
 		if err := o.print(cmd.OutOrStdout(), o.printerFor(cmd.OutOrStdout()), s, about); err != nil {
 			return &ExitError{exitNoAnswer, fmt.Errorf("printing the status: %w", err)}
 		}
+	}
+	if errors.As(err, new(notInstalledError)) && !o.encodes() && len(s.Down) == 0 {
+		err = WithNext(err, status.Next{Why: "If you have just installed it, ask again in a few seconds.", Command: AskAgain})
 	}
 	if err != nil {
 		return &ExitError{exitNoAnswer, err}
@@ -227,7 +239,7 @@ func (o *options) ask(ctx context.Context, about subject) (status.Status, error)
 	reports, err := o.collect(ctx, about)
 	switch {
 	case ctx.Err() != nil:
-		return status.Status{}, errors.New("interrupted")
+		return status.Status{}, ErrInterrupted
 	case apierrors.IsForbidden(err):
 		return status.Status{}, fmt.Errorf("%w; %s", err, askForRoles)
 	case errors.As(err, new(notInstalledError)):
@@ -240,6 +252,13 @@ func (o *options) ask(ctx context.Context, about subject) (status.Status, error)
 	case err != nil:
 		return status.Status{}, err
 	}
+
+	// join narrows the reports, so the step comes first.
+	var next status.Next
+	if about.isEverything() && about.workload.name == "" {
+		next = nextStep(join(reports, subject{}))
+	}
+
 	s := join(reports, about)
 	if i := slices.IndexFunc(s.Instances, isSilent); i >= 0 && o.address == "" {
 		if err := o.addDown(ctx, &s, about); err != nil {
@@ -248,6 +267,14 @@ func (o *options) ask(ctx context.Context, about subject) (status.Status, error)
 	}
 	if about.pod != "" && isEmpty(s) {
 		return status.Status{}, fmt.Errorf("pod %s/%s does not exist, has no claim, or is on no node; check the name and -n", about.namespace, about.pod)
+	}
+
+	// An outage has its own remedies, and comes before the set-up.
+	if s.DownElsewhere > 0 {
+		next = status.Next{Why: "Pods are down in other namespaces.", Command: AskAgain}
+	}
+	if len(s.Down) == 0 {
+		s.Next = next
 	}
 	return s, nil
 }

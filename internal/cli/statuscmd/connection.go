@@ -18,6 +18,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 // Connection gives another command the connection flags of status, and its way to find ha-sidecar.
@@ -60,6 +61,15 @@ func (o *options) newClient() (kubernetes.Interface, *rest.Config, error) {
 
 // Namespace is that of -n, or "".
 func (c *Connection) Namespace() string { return c.options.overrides.Context.Namespace }
+
+// Status returns the status of all namespaces, without its next step. It needs Open.
+func (c *Connection) Status(ctx context.Context) (status.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, defaultTimeout)
+	defer cancel()
+
+	reports, err := c.cluster.collect(ctx, c.options.installedIn, nil)
+	return join(reports, subject{}), err
+}
 
 // Installation is an ha-sidecar in the cluster.
 type Installation struct {

@@ -124,6 +124,9 @@ func (c *cluster) askLeader(ctx context.Context, lease *coordinationv1.Lease, qu
 				errs = append(errs, err)
 			case in.Lease == lease.Name && in.Namespace == lease.Namespace:
 				in.Leader, in.Problems = pod.Name, append(in.Problems, c.checkReplicas(ctx, pod)...)
+				if query == nil {
+					in.Release = c.readRelease(ctx, pod, in.Nodes)
+				}
 				return report, nil
 			}
 		}

@@ -91,8 +91,8 @@ func plain(text string) string {
 	return out.String()
 }
 
-// count returns "1 pod" or "2 pods".
-func count(n int, noun string) string {
+// Count returns "1 pod" or "2 pods".
+func Count(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}

@@ -51,7 +51,7 @@ type screen struct {
 // render returns the screen's text. While a pod is down, only a wide screen shows more than the outage.
 func (sc screen) render(s status.Status) string {
 	if len(s.Down) == 0 || sc.wide {
-		return sc.draw(screen.showAll, s)
+		return sc.draw(screen.showAll, s) + sc.formatNext(s.Next)
 	}
 	for sc.causeLines = maxCauseLines; ; sc.causeLines-- {
 		text := sc.draw(screen.showOutages, s)
@@ -181,10 +181,10 @@ func (sc screen) showBreaker(b status.Breaker, nodes []status.Node) {
 		}
 	}
 
-	failing := fmt.Sprintf("%d of %s failing, limit %d", len(b.Failing), count(b.Nodes, "node"), b.Limit)
+	failing := fmt.Sprintf("%d of %s failing, limit %d", len(b.Failing), Count(b.Nodes, "node"), b.Limit)
 	if down := len(b.Excluded); down > 0 {
 		failing = fmt.Sprintf("%d of %s down (%s); %d of the other %d failing, limit %d",
-			down, count(b.Nodes+down, "node"), sc.names(b.Excluded), len(b.Failing), b.Nodes, b.Limit)
+			down, Count(b.Nodes+down, "node"), sc.names(b.Excluded), len(b.Failing), b.Nodes, b.Limit)
 	}
 	if len(b.Failing) > 0 {
 		failing += " (" + sc.names(b.Failing) + ")"

@@ -62,7 +62,7 @@ func repeatsOutage(p status.Problem, down []status.Outage) bool {
 }
 
 func (sc screen) showDown(s status.Status) {
-	switch title := sc.paint(bold, "Down now: "+count(len(s.Down), "pod")); {
+	switch title := sc.paint(bold, "Down now: "+Count(len(s.Down), "pod")); {
 	case len(s.Down) == 0:
 	case slices.ContainsFunc(s.Down, mayNeedUser):
 		sc.line("%s", title)
@@ -75,7 +75,7 @@ func (sc screen) showDown(s status.Status) {
 	others := slices.DeleteFunc(slices.Clone(s.Down), func(o status.Outage) bool { return o.Pages })
 	sc.showMerged(slices.Concat(paging, others))
 	if s.DownElsewhere > 0 {
-		sc.line("%s", sc.paint(red, "Down in other namespaces (add -A): "+count(s.DownElsewhere, "pod")))
+		sc.line("%s", sc.paint(red, "Down in other namespaces (add -A): "+Count(s.DownElsewhere, "pod")))
 	}
 }
 

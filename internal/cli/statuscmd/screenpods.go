@@ -57,7 +57,7 @@ func (sc screen) showProtection(s status.Status) {
 	}
 	if other := s.Elsewhere; other.Pods > 0 {
 		sc.field(coverageColumn, "  In other namespaces (add -A):", "%s; %s would move after a lost volume, %s after a hang",
-			count(other.Pods, "pod"), other.LostPath.Protected, other.DeadNode.Protected)
+			Count(other.Pods, "pod"), other.LostPath.Protected, other.DeadNode.Protected)
 	}
 	listsPods := sc.wide || sc.about.node != "" || sc.about.workload.name != ""
 	if len(s.Pods) > 0 && listsPods {
@@ -222,7 +222,7 @@ func (sc screen) showBlocked(pods []status.Pod) {
 	}
 	sc.heading("Not protected")
 	for _, g := range firstRows(sc, groups) {
-		sc.line("  %s (%s): %s", sc.paint(g.color, sc.obstacle(g.reason)), strings.Join(g.failures, ", "), count(len(g.pods), "pod"))
+		sc.line("  %s (%s): %s", sc.paint(g.color, sc.obstacle(g.reason)), strings.Join(g.failures, ", "), Count(len(g.pods), "pod"))
 		sc.detail("Pods:", screen{}.names(g.pods)) // the table of -o wide has them all
 		if g.differs {
 			sc.detail("Example:", g.example.Message)

@@ -26,6 +26,7 @@ func (o *options) keepWatching(cmd *cobra.Command, about subject) error {
 	var lastErr error
 	for {
 		s, err := o.ask(ctx, about)
+		s.Next = forContext(cmd, s.Next)
 		interrupted := ctx.Err() != nil
 		hasAnswer, changed := err == nil || len(s.Down) > 0, !reflect.DeepEqual(timeless(s), timeless(last))
 		drawn := !interrupted && hasAnswer && (redraws || changed)

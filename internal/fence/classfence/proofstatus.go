@@ -43,10 +43,7 @@ func (t *Proofs) Problems() (problems []status.Problem) {
 // problemsOf returns the problems of one class's fence. If the fence is used for some sorts, the others get only a
 // warning. The declaration is then right, and the forecast shows whether another fence frees those pods.
 func (t *Proofs) problemsOf(class *storagev1.StorageClass, results Results) (problems []status.Problem) {
-	sorts := t.sorts.sortsOf(class)
-	if len(sorts) == 0 {
-		sorts = []Sort{ptr.Deref(results[ResultKey(class, t.declared(class))].Sort, SortOfClass(class))}
-	}
+	sorts := results.sortsToJudge(Subject{Class: class, Kind: t.declared(class), Sorts: t.sorts.sortsOf(class)})
 
 	// The network fence itself reports the nodes whose addresses are not all known.
 	judge := func(sort Sort) verdict { return t.judge(class, sort, true) }
@@ -67,6 +64,14 @@ func (t *Proofs) problemsOf(class *storagev1.StorageClass, results Results) (pro
 	}
 
 	return problems
+}
+
+// sortsToJudge returns the sorts of a class's volumes. Without volumes, that is the sort which a new claim would get.
+func (all Results) sortsToJudge(s Subject) []Sort {
+	if len(s.Sorts) > 0 {
+		return s.Sorts
+	}
+	return []Sort{ptr.Deref(all[ResultKey(s.Class, s.Kind)].Sort, SortOfClass(s.Class))}
 }
 
 // isUsedUnproven reports whether a fence is used although nothing shows that it works.
@@ -90,7 +95,7 @@ func (s verdict) describe() string {
 }
 
 func (s verdict) howToTest() string {
-	return fmt.Sprintf("run kubectl ha-sidecar fence test %s --fence=%s --node=NODE, with a drained node", s.Class.Name, s.Kind)
+	return fmt.Sprintf("run kubectl ha-sidecar fence test %s --fence=%s", s.Class.Name, s.Kind)
 }
 
 // Caveats implements move.Check for the forecasts that rely on an unproven fence.

@@ -31,3 +31,10 @@ func Propose(class *storagev1.StorageClass, object *storagev1.CSIDriver) (kind K
 
 	return Detach, "driver " + driver + " " + known.Unpublish
 }
+
+// IsListed reports whether the catalog knows a driver, and proposes this fence for its class. A pass of the test is then
+// enough to declare it. Of any other driver it is unknown whether the fence also works on a node that is unreachable.
+func IsListed(class *storagev1.StorageClass, object *storagev1.CSIDriver, kind Kind) bool {
+	proposed, _ := Propose(class, object)
+	return proposed == kind && catalog.DriverNamed(DriverOf(class)).Title != ""
+}

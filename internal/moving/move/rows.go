@@ -28,10 +28,10 @@ func NameClasses(remedy string, pvs []*v1.PersistentVolume) string {
 
 // The ways out that several remedies share.
 const (
-	testFence     = "drain another node, and run kubectl ha-sidecar fence test there for " + AnyClass
+	testFence     = "run kubectl ha-sidecar fence test for " + AnyClass
 	spareAttacher = "set up the power fence, run the driver's controller on nodes without stateful pods, or give its attacher --reconcile-sync=87600h"
-	fenceVolume   = "if `kubectl ha-sidecar fence test` passes for " + AnyClass + ", declare its fence in cluster.fences in the chart"
-	declareFence  = "run `kubectl ha-sidecar fence test` for " + AnyClass + ", and declare the fence that passes in cluster.fences in the chart; if none does, set up the power fence (cluster.power)"
+	fenceVolume   = "if `kubectl ha-sidecar fence test` passes for " + AnyClass + ", declare its fence, unless the test has done so"
+	declareFence  = "run `kubectl ha-sidecar fence test` for " + AnyClass + ", and declare the fence that passes, unless the test has done so; if none does, set up the power fence (cluster.power)"
 	deletePod     = "delete the pod, since only its eviction is denied"
 	rebootNode    = "if all other nodes work, drain and reboot the node"
 	checkCommon   = "check what these nodes have in common, such as the storage system or the network"

@@ -16,6 +16,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // longLease is the duration above which a leader Lease delays a failover. Kubernetes notices a dead node sooner than that.
@@ -76,6 +78,7 @@ func (c *check) checkAttachers() {
 		c.checkLeaseDuration("the attacher of driver "+driver, durationOf(leases[driver]), leaders[driver].onlyNode(), concerns)
 		for _, workload := range sets.List(workloads) {
 			ready := c.readyAmong(filter(candidates, func(pod *v1.Pod) bool { return workloadOf(pod) == workload }))
+			c.noteUnprepared(driver, ready)
 			name := fmt.Sprintf("the attacher of driver %s (%s)", driver, workload)
 			if node := ready.onlyNode(); node != "" {
 				c.reportLoneAttacher(driver, name+" has all its ready pods on node "+node, ready, concerns)
@@ -84,6 +87,33 @@ func (c *check) checkAttachers() {
 			}
 		}
 	}
+}
+
+// noteUnprepared records what a csi-attacher lacks, so that pods also move off its own node.
+func (c *check) noteUnprepared(driver string, ready replicas) {
+	known := catalog.DriverNamed(driver)
+	reconciles := func(pod *v1.Pod) bool { return !slices.ContainsFunc(pod.Spec.Containers, kube.NeverReconciles) }
+
+	a := status.Attacher{Driver: driver, NeedsReplica: ready.onlyNode() != "" && !known.OneController}
+	if slices.ContainsFunc(ready, reconciles) {
+		a.MayUndoDetach = known.MayAttachAgain(true) || known.MayAttachAgain(false) && c.hasSharedVolume(driver)
+	}
+	for _, pod := range ready {
+		a.Nodes = append(a.Nodes, pod.Spec.NodeName)
+	}
+
+	if a.NeedsReplica || a.MayUndoDetach {
+		c.result.Attachers = append(c.result.Attachers, a)
+	}
+}
+
+// hasSharedVolume reports whether a driver has a volume that several nodes may attach.
+func (c *check) hasSharedVolume(driver string) bool {
+	pvs, _ := c.volumes.List(labels.Everything()) // listers do not fail
+	return slices.ContainsFunc(pvs, func(pv *v1.PersistentVolume) bool {
+		source := kube.CSISource(pv)
+		return source != nil && source.Driver == driver && !volume.Exclusive(pv)
+	})
 }
 
 // reportLoneAttacher reports a csi-attacher that would be lost with one node, and whether it would come back.

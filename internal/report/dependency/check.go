@@ -96,9 +96,10 @@ func New(cfg Config) *Checker {
 
 // Result is what one check has found. The zero value has found nothing.
 type Result struct {
-	Problems []status.Problem
-	risks    []risk
-	pods     corelisters.PodLister
+	Problems  []status.Problem
+	Attachers []status.Attacher
+	risks     []risk
+	pods      corelisters.PodLister
 }
 
 // risk is a service that the moves of some pods need, and that is down or would be lost with a node.

@@ -61,6 +61,7 @@ func (s *Surveyor) Report(ctx context.Context, q Query) (r status.Report, err er
 	in.Problems = slices.Concat(in.Problems, last.problems)
 	in.Breaker = s.cfg.Failover.Breaker()
 	in.PastMoves = s.listPastMoves()
+	in.Attachers = last.attachers
 	if q == (Query{}) {
 		r.Pods = last.pods
 		in.SurveyedAt = last.at

@@ -152,6 +152,7 @@ type survey struct {
 	// protection leaves out the pods of other installations, so that the gauges of all can be summed.
 	protection status.Protection
 	problems   []status.Problem
+	attachers  []status.Attacher
 }
 
 // New requests the informers and registers the gauges.
@@ -293,6 +294,7 @@ func (s *Surveyor) refresh(ctx context.Context) (ok bool) {
 	}
 
 	next.protection = s.count(next.pods)
+	next.attachers = found.Attachers
 	next.problems = limitProblems(slices.Concat(found.Problems, s.checkUnmountable(), s.checkDriverFencing(), s.checkCopies(), s.checkPlugins(), s.checkAnnotations()))
 	next.took = s.cfg.Clock.Since(next.at)
 	s.last.Store(next)

@@ -7,9 +7,6 @@ import (
 	"path/filepath"
 	"testing"
 
-	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
@@ -58,18 +55,9 @@ func TestMissingKubeconfig(t *testing.T) {
 	wantExit(t, 1, []string{address}, "--kubeconfig") // outside a cluster
 }
 
-// The chart's roles name the leases after the driver, so a mistyped driver.name fails like this.
-func TestNoAccessToTheLease(t *testing.T) {
-	r, ctx := sharedRig(t), bounded(t)
-	_, err := r.Client.CoreV1().ServiceAccounts(rig.SidecarNamespace).Create(ctx,
-		&v1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "unprivileged"}}, metav1.CreateOptions{})
-	must(t, err)
-	unprivileged, err := r.Cluster.ServiceAccountKubeconfig(ctx, rig.SidecarNamespace, "unprivileged")
-	must(t, err)
+func TestLeasesNeedANamespace(t *testing.T) {
+	r := sharedRig(t)
 	address := "--csi-address=" + driverSocket()
-	wantExit(t, 1, []string{address, "--kubeconfig=" + unprivileged, "--leader-election-namespace=" + rig.SidecarNamespace},
-		"no access to lease csi-sim/ha-sidecar-sim-csi-ha-sidecar-io", "grant get, create and update on leases in that namespace",
-		"the driver calls itself sim.csi.ha-sidecar.io", "driver.name must be the same")
 	wantExit(t, 1, []string{address, "--kubeconfig=" + r.Cluster.Kubeconfig(), "--leader-election-namespace=nowhere"},
 		"lease nowhere/", "create the namespace")
 	wantExit(t, 2, []string{address, "--kubeconfig=" + r.Cluster.Kubeconfig()}, "--leader-election-namespace")

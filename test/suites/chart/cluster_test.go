@@ -258,17 +258,11 @@ func TestClusterNotesWarnOfWhatCannotWork(t *testing.T) {
 
 func TestClusterNotesLeadToTheNextStep(t *testing.T) {
 	t.Parallel()
-	steps := []string{"ha-sidecar init", "fence test", "not proven yet", "set failover.mode=enforce", "priorityClassName"}
-	for values, want := range map[string][]string{
-		"cluster.fences.fast=none":             {steps[0], steps[3]},
-		"cluster.fences.fast=detach":           {steps[1], steps[3]},
-		powerSecret + ",failover.mode=enforce": {steps[2], steps[4]},
-	} {
+	for _, values := range []string{"cluster.fences.fast=detach", "replicas=1,failover.requireProof=false", powerSecret + ",failover.mode=enforce"} {
 		out, err := helm(t, "install", "csi", path(t), "--dry-run=client", "--set", strings.Join(cluster(values), ","))
-		_, notes, _ := strings.Cut(out, "\nNOTES:\n")
-		got := slices.DeleteFunc(slices.Clone(steps), func(step string) bool { return !strings.Contains(notes, step) })
-		if err != nil || !slices.Equal(got, want) {
-			t.Errorf("with %s: %v; the notes have %q, want %q:\n%s", values, err, got, want, notes)
+		if err != nil || !strings.HasSuffix(strings.TrimSpace(out), "\nNext: kubectl ha-sidecar status -A") {
+			_, notes, _ := strings.Cut(out, "\nNOTES:\n")
+			t.Errorf("with %s: %v; the notes are:\n%s", values, err, notes)
 		}
 	}
 }

@@ -13,10 +13,14 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/chartcmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/drill"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/initcmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/inject"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/powercmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
@@ -81,10 +85,7 @@ func TestManualHasNoHistory(t *testing.T) {
 func TestChartValuesNamedExist(t *testing.T) {
 	root, all := manual(t)
 	all["README.md"] = pages(t, root)[filepath.Join(root, "README.md")]
-	content, err := os.ReadFile(filepath.Join(root, "deploy", "kubernetes", "ha-sidecar", "values.yaml"))
-	rig.Must(t, err)
-	var values map[string]any
-	rig.Must(t, yaml.Unmarshal(content, &values))
+	values := chartValues(t, root)
 	// The recipes name the values of vendors' charts.
 	delete(all, filepath.Join(root, "docs", "sidecar", "recipes.md"))
 	seen := 0
@@ -104,7 +105,8 @@ func TestChartValuesNamedExist(t *testing.T) {
 // parsePluginCommand checks a command line without running it.
 func parsePluginCommand(line string) error {
 	plugin := &cobra.Command{Use: "plugin"}
-	plugin.AddCommand(initcmd.New(), initcmd.NewCheckPower(nil), inject.New(nil), statuscmd.New(), confirmoff.NewCommand(), fencetest.NewCommand())
+	plugin.AddCommand(initcmd.New(), inject.New(nil), statuscmd.New(), confirmoff.NewCommand(), fencetest.NewCommand())
+	plugin.AddCommand(powercmd.New(powercmd.Files{}), powercmd.NewCheck(powercmd.Files{}), chartcmd.New(), drill.New())
 	cmd, args, err := plugin.Find(strings.Fields(line))
 	if err != nil {
 		return err
@@ -116,7 +118,7 @@ func parsePluginCommand(line string) error {
 }
 
 func TestPluginAcceptsTheCommandsOfTheManual(t *testing.T) {
-	_, all := manual(t)
+	_, all := manualAndReadmes(t)
 	seen := 0
 	for path, text := range all {
 		for _, m := range pluginCommand.FindAllStringSubmatch(text, -1) {
@@ -135,15 +137,26 @@ func TestDrillOptsInAndHasTheNamesThatTheGuideUses(t *testing.T) {
 	root, all := manual(t)
 	content, err := os.ReadFile(filepath.Join(root, "docs", "drill.yaml"))
 	rig.Must(t, err)
-	var drill appsv1.StatefulSet
-	rig.Must(t, yaml.UnmarshalStrict(content, &drill))
-	if drill.Annotations[volume.ScopeKey] != "enabled" {
-		t.Errorf("the drill does not opt in: %v", drill.Annotations)
+	var set appsv1.StatefulSet
+	rig.Must(t, yaml.UnmarshalStrict(content, &set))
+	if set.Annotations[volume.ScopeKey] != "enabled" {
+		t.Errorf("the drill does not opt in: %v", set.Annotations)
 	}
-	claim := drill.Spec.VolumeClaimTemplates[0]
-	for _, want := range []string{"sed 's/" + *claim.Spec.StorageClassName + "/", "pvc/" + claim.Name + "-" + drill.Name + "-0"} {
+	claim := set.Spec.VolumeClaimTemplates[0]
+	for _, want := range []string{"pod/" + set.Name + "-0", "pvc/" + claim.Name + "-" + set.Name + "-0"} {
 		if !strings.Contains(all[filepath.Join(root, "docs", "guide.md")], want) {
 			t.Errorf("docs/guide.md lacks %q", want)
+		}
+	}
+}
+
+func TestReadmeAndGuideEnforceWithTheCommandThatStatusPrints(t *testing.T) {
+	root, all := manualAndReadmes(t)
+	want := release.Upgrade(release.DefaultName, release.DefaultName, "failover.mode=enforce")
+
+	for _, name := range []string{"README.md", "docs/guide.md"} {
+		if !strings.Contains(all[filepath.Join(root, name)], "\n"+want+"\n") {
+			t.Errorf("%s lacks the line %s", name, want)
 		}
 	}
 }

@@ -147,7 +147,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 	count := func(file, name string) int { return int(in(file, name)) }
 	confirm, perPod := flag("health-confirm-after"), time.Duration(count("pkg/hacontroller/podname", "failingRequests"))*in("pkg/hacontroller/podname", "requestInterval")
 	aws, _ := agentspec.Lookup(agentspec.AWS)
-	recovery := 3*in(power+"file", "defaultTimeout") + in(node+"live", "kubeletDefault") + 3*in(power+"reconcile", "requestTimeout")
+	recovery := 3*in(power+"file", "defaultTimeout") + in(power+"prove", "controlPlaneRecovers") + in(node+"live", "kubeletDefault") + 3*in(power+"reconcile", "requestTimeout")
 	return map[string][]time.Duration{
 		"late Lease":           {late},
 		"overdue Lease":        {overdue},

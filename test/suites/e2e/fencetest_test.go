@@ -57,11 +57,11 @@ func TestFenceTestDecidesWhetherAFenceIsTrusted(t *testing.T) {
 		rig.Must(t, err)
 	}
 
-	t.Log("A test needs a drained node.")
-	fenceTest(1, "--node", rig.Class)
-	fenceTest(1, "not cordoned", rig.Class, "--node=node-2")
+	t.Log("Without a terminal, a test needs --yes or a drained node.")
+	fenceTest(1, "--yes", rig.Class)
+	fenceTest(1, "--yes", rig.Class, "--node=node-2")
 	rig.Must(t, w.Cordon(ctx, "node-1", true))
-	fenceTest(1, "drain", rig.Class, "--node=node-1")
+	fenceTest(1, "--yes", rig.Class, "--node=node-1")
 	rig.Must(t, w.Cordon(ctx, "node-1", false))
 	rig.Must(t, w.Cordon(ctx, "node-2", true))
 
@@ -95,7 +95,7 @@ func TestFenceTestDecidesWhetherAFenceIsTrusted(t *testing.T) {
 	_, err = w.NewClass(ctx, cephClass, func(c *storagev1.StorageClass) { c.Parameters = rig.NetworkFenceParameters() })
 	rig.Must(t, err)
 	rig.Must(t, w.Cordon(ctx, "node-2", false))
-	fenceTest(1, "not cordoned", cephClass, "--fence=network", "--node=node-2")
+	fenceTest(1, "--yes", cephClass, "--fence=network", "--node=node-2")
 	rig.Must(t, w.Cordon(ctx, "node-2", true))
 	fenceTest(0, "PASSED", cephClass, "--fence=network", "--node=node-2")
 	wantNetworkCalls(ctx, t, w.Driver.Ledger, state.OpNetworkFence, state.OpNetworkUnfence)

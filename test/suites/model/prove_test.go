@@ -60,7 +60,11 @@ func TestProof(t *testing.T) {
 		"suspended":       {setup: setup{prepare: afterOff(func(_ *world, m *machine) { m.boots-- })}, want: "same boot ID", calls: offAndOn},
 		"does not boot":   {setup: setup{prepare: afterOff(func(_ *world, m *machine) { m.bootTime = time.Hour })}, want: "to boot", calls: offAndOn},
 		"API outage":      {setup: setup{prepare: afterOff(func(w *world, _ *machine) { w.setAPIDown(true) })}, want: errCut.Error(), calls: offAndOn},
-		"interrupted":     {interrupt: 30 * time.Second, want: "deadline", calls: offAndOn},
+		"the machine had an API server": {setup: setup{prepare: afterOff(func(w *world, _ *machine) {
+			w.setAPIDown(true)
+			time.AfterFunc(20*time.Second, func() { w.do(func() { w.setAPIDown(false) }) })
+		})}, calls: offAndOn},
+		"interrupted": {interrupt: 30 * time.Second, want: "deadline", calls: offAndOn},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := tc.setup

@@ -145,12 +145,14 @@ func TestResultsThatMayNotBeReadAreNoPass(t *testing.T) {
 }
 
 func TestRemedyForAnUntestedPowerEntryIsItsTestWithRealNames(t *testing.T) {
-	t.Setenv("POD_NAME", "leader")
 	play(t, setup{untested: true}, func(w *world) {
 		w.run(time.Minute)
-		const command = "`kubectl -n " + namespace + " exec leader -- /ha-sidecar power test n1 --power-config=/"
+		const command = "`kubectl ha-sidecar power test n1`"
 		if o := w.forecast("db-1").DeadNode; !strings.Contains(o.Remedy, command) || strings.Contains(o.Remedy, "repair") {
 			t.Errorf("the forecast is %+v", o)
+		}
+		if nodes := w.status().Instance.NeedRebootTest; len(nodes) != len(w.machines) {
+			t.Errorf("status asks for a reboot test of %v", nodes)
 		}
 
 		w.cut("n1")

@@ -1,8 +1,9 @@
-{{/* Some clusters admit the system priority classes outside kube-system only with a quota. */}}
+{{/* Some clusters admit the system priority classes outside kube-system only with a quota, which resourcequota.yaml
+creates for ha-sidecar cluster. */}}
 {{- define "ha-sidecar.priorityClassName" -}}
 {{- if not (kindIs "invalid" .Values.priorityClassName) -}}
 {{- .Values.priorityClassName -}}
-{{- else if eq .Release.Namespace "kube-system" -}}
+{{- else if or (eq .Release.Namespace "kube-system") (include "ha-sidecar.cluster" .) -}}
 system-cluster-critical
 {{- end -}}
 {{- end -}}

@@ -43,4 +43,11 @@ rules:
   - apiGroups: [""]
     resources: [pods/portforward]
     verbs: [create, get]
+  # Why the node monitor does not run.
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
 {{- end }}

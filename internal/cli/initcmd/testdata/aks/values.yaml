@@ -7,10 +7,10 @@ cluster:
   # A storage fence takes a volume from a failed node. It is used only once it has passed its test.
   fences: {
     # Driver disk.csi.azure.com waits for the detach, and may take 4 minutes or more to force it.
-    #   kubectl ha-sidecar fence test default --fence=detach --node=DRAINED_NODE
+    #   kubectl ha-sidecar fence test default --fence=detach
     #default: detach,
     # Driver disk.csi.azure.com waits for the detach, and may take 4 minutes or more to force it.
-    #   kubectl ha-sidecar fence test managed-csi --fence=detach --node=DRAINED_NODE
+    #   kubectl ha-sidecar fence test managed-csi --fence=detach
     #managed-csi: detach,
   }
 

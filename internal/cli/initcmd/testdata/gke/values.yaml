@@ -8,11 +8,11 @@ cluster:
   fences: {
     # Driver pd.csi.storage.gke.io detaches a mounted disk, but may fail if Compute Engine cannot reach the
     # VM.
-    #   kubectl ha-sidecar fence test standard --fence=detach --node=DRAINED_NODE
+    #   kubectl ha-sidecar fence test standard --fence=detach
     #standard: detach,
     # Driver pd.csi.storage.gke.io detaches a mounted disk, but may fail if Compute Engine cannot reach the
     # VM.
-    #   kubectl ha-sidecar fence test standard-rwo --fence=detach --node=DRAINED_NODE
+    #   kubectl ha-sidecar fence test standard-rwo --fence=detach
     #standard-rwo: detach,
   }
 

@@ -10,7 +10,7 @@ devices:
       ip: '' # FILL IN: the BMC's host name or IP address, without https://
       username: '' # FILL IN: the name of a user of the BMC
       password: '' # FILL IN: the user's password, in quotes
-      # Add a private CA, or a factory certificate, to the Secret with --from-file=ca.crt.
+      # For a private CA, or a factory certificate, also give ca.crt to kubectl ha-sidecar power apply.
       #cacert: /etc/ha-sidecar/power/ca.crt
   - node: agent-2
     agent: redfish

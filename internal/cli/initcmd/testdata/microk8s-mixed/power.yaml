@@ -31,7 +31,7 @@ devices:
       ip: '' # FILL IN: hosts of one Proxmox cluster, in quotes and without https://, such as "pve1.example.com,pve2.example.com"
       token: '' # FILL IN: an API token as "USER@REALM!NAME=SECRET"
       plug: "{{vmid}}"
-      # Add a private CA, or a factory certificate, to the Secret with --from-file=ca.crt.
+      # For a private CA, or a factory certificate, also give ca.crt to kubectl ha-sidecar power apply.
       #cacert: /etc/ha-sidecar/power/ca.crt
   # This entry is for every node with such a provider ID, also one that joins later.
   # docs/setup/power/proxmox.md has the least permissions.
@@ -41,7 +41,7 @@ devices:
       ip: '' # FILL IN: hosts of one Proxmox cluster, in quotes and without https://, such as "pve1.example.com,pve2.example.com"
       token: '' # FILL IN: an API token as "USER@REALM!NAME=SECRET"
       plug: "{{vmid}}"
-      # Add a private CA, or a factory certificate, to the Secret with --from-file=ca.crt.
+      # For a private CA, or a factory certificate, also give ca.crt to kubectl ha-sidecar power apply.
       #cacert: /etc/ha-sidecar/power/ca.crt
   # This entry is for every node with such a provider ID, also one that joins later.
   # docs/setup/power/proxmox.md has the least permissions. The agent reads every VM that its token sees, and
@@ -52,7 +52,7 @@ devices:
       ip: '' # FILL IN: hosts of one Proxmox cluster, in quotes and without https://, such as "pve1.example.com,pve2.example.com"
       token: '' # FILL IN: an API token as "USER@REALM!NAME=SECRET"
       plug: "{{uuid}}"
-      # Add a private CA, or a factory certificate, to the Secret with --from-file=ca.crt.
+      # For a private CA, or a factory certificate, also give ca.crt to kubectl ha-sidecar power apply.
       #cacert: /etc/ha-sidecar/power/ca.crt
   # No provider ID names these machines, so each node has an entry, and a new node needs one too. The later
   # entries inherit this one's other parameters. docs/setup/power/redfish.md has the least permissions.
@@ -62,7 +62,7 @@ devices:
       ip: '' # FILL IN: the BMC's host name or IP address, without https://
       username: '' # FILL IN: the name of a user of the BMC
       password: '' # FILL IN: the user's password, in quotes
-      # Add a private CA, or a factory certificate, to the Secret with --from-file=ca.crt.
+      # For a private CA, or a factory certificate, also give ca.crt to kubectl ha-sidecar power apply.
       #cacert: /etc/ha-sidecar/power/ca.crt
   # No provider ID names these machines, so each node has an entry, and a new node needs one too. The later
   # entries inherit this one's other parameters. docs/setup/power/aws.md has the least permissions.

@@ -10,15 +10,15 @@ cluster:
   fences: {
     # Driver csi.example.com is not known to fence, so also check in its source that a detach revokes the
     # access of an unreachable node.
-    #   kubectl ha-sidecar fence test 1e3 --fence=detach --node=DRAINED_NODE
+    #   kubectl ha-sidecar fence test 1e3 --fence=detach
     #"1e3": detach,
     # Driver csi.example.com is not known to fence, so also check in its source that a detach revokes the
     # access of an unreachable node.
-    #   kubectl ha-sidecar fence test fast.example.com --fence=detach --node=DRAINED_NODE
+    #   kubectl ha-sidecar fence test fast.example.com --fence=detach
     #fast.example.com: detach,
     # Driver csi.example.com is not known to fence, so also check in its source that a detach revokes the
     # access of an unreachable node.
-    #   kubectl ha-sidecar fence test no --fence=detach --node=DRAINED_NODE
+    #   kubectl ha-sidecar fence test no --fence=detach
     #"no": detach,
   }
 

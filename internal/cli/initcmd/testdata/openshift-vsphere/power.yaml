@@ -11,5 +11,5 @@ devices:
       username: '' # FILL IN: a user such as fence@vsphere.local
       password: '' # FILL IN: the user's password, in quotes
       plug: "{{uuid}}"
-      # Add a private CA, or a factory certificate, to the Secret with --from-file=ca.crt.
+      # For a private CA, or a factory certificate, also give ca.crt to kubectl ha-sidecar power apply.
       #cacert: /etc/ha-sidecar/power/ca.crt

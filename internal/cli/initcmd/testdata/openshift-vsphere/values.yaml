@@ -10,7 +10,7 @@ cluster:
   fences: {
     # Driver csi.vsphere.vmware.com waits for vCenter's detach of a block volume, and does nothing for a file
     # volume.
-    #   kubectl ha-sidecar fence test thin-csi --fence=detach --node=DRAINED_NODE
+    #   kubectl ha-sidecar fence test thin-csi --fence=detach
     #thin-csi: detach,
   }
 

@@ -9,10 +9,10 @@ cluster:
   # A storage fence takes a volume from a failed node. It is used only once it has passed its test.
   fences: {
     # Ceph can block a node's addresses, through kubernetes-csi-addons.
-    #   kubectl ha-sidecar fence test ceph-block --fence=network --node=DRAINED_NODE
+    #   kubectl ha-sidecar fence test ceph-block --fence=network
     #ceph-block: network,
     # Ceph can block a node's addresses, through kubernetes-csi-addons.
-    #   kubectl ha-sidecar fence test ceph-filesystem --fence=network --node=DRAINED_NODE
+    #   kubectl ha-sidecar fence test ceph-filesystem --fence=network
     #ceph-filesystem: network,
   }
 

@@ -10,5 +10,5 @@ devices:
       ip: '' # FILL IN: hosts of one Proxmox cluster, in quotes and without https://, such as "pve1.example.com,pve2.example.com"
       token: '' # FILL IN: an API token as "USER@REALM!NAME=SECRET"
       plug: "{{vmid}}"
-      # Add a private CA, or a factory certificate, to the Secret with --from-file=ca.crt.
+      # For a private CA, or a factory certificate, also give ca.crt to kubectl ha-sidecar power apply.
       #cacert: /etc/ha-sidecar/power/ca.crt

@@ -9,7 +9,7 @@ cluster:
   # A storage fence takes a volume from a failed node. It is used only once it has passed its test.
   fences: {
     # Driver csi.proxmox.sinextra.dev waits until the disk has left the VM, which a hung guest may block.
-    #   kubectl ha-sidecar fence test proxmox-data --fence=detach --node=DRAINED_NODE
+    #   kubectl ha-sidecar fence test proxmox-data --fence=detach
     #proxmox-data: detach,
   }
 

@@ -1,4 +1,6 @@
-package fencetest
+// Package testpod runs in the pods of fence test. It is apart from that command, so that ha-sidecar's image does not
+// contain the library that drains nodes.
+package testpod
 
 import (
 	"bufio"
@@ -18,46 +20,59 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 )
 
-const (
-	// podCommand names the version of what the plugin and the image say to each other.
-	podCommand = "test-pod-v1"
-	mountPath  = "/data"
-	dataFile   = mountPath + "/fence-test"
+// Command names the version of what the plugin and the image say to each other.
+const Command = "test-pod-v1"
 
+// Role is what a pod of the test does.
+type Role string
+
+// The roles, which are subcommands of Command.
+const (
+	Writer Role = "writer"
+	Reader Role = "reader"
+)
+
+// Where a pod has its filesystem, and the file or raw device that is written.
+const (
+	MountPath = "/data"
+	DataFile  = MountPath + "/fence-test"
+)
+
+const (
 	blockSize     = 4096
 	writeInterval = 100 * time.Millisecond
 	// overtakeAfter is how long a write may hang before the next begins, so that some write does begin behind the fence.
 	overtakeAfter = 3 * time.Second
 )
 
-// report has the numbers of the last writes. They begin at 1, and run one at a time unless one hangs.
-type report struct {
+// Report has the numbers of the last writes. They begin at 1, and run one at a time unless one hangs.
+type Report struct {
 	Begun     int64  `json:"begun"`
 	Succeeded int64  `json:"succeeded"`
 	Failed    int64  `json:"failed"`
 	Error     string `json:"error,omitempty"`
 }
 
-func (r report) works() bool { return r.Succeeded >= writesBefore && r.Failed == 0 }
-
-// NewPodCommand returns the hidden subcommand of fence that the test's pods run.
-func NewPodCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: podCommand, Hidden: true}
+// NewCommand returns the hidden command that the test's pods run.
+func NewCommand() *cobra.Command {
+	fence := &cobra.Command{Use: "fence", Hidden: true}
+	cmd := &cobra.Command{Use: Command}
+	fence.AddCommand(cmd)
 	cmd.AddCommand(
-		&cobra.Command{Use: string(writerRole), Args: cobra.NoArgs, RunE: keepMounted},
+		&cobra.Command{Use: string(Writer), Args: cobra.NoArgs, RunE: keepMounted},
 		&cobra.Command{Use: "session PID", Args: cobra.ExactArgs(1), RunE: runSession},
-		&cobra.Command{Use: string(readerRole), Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-			return printArrived(dataFile, cmd.OutOrStdout())
+		&cobra.Command{Use: string(Reader), Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
+			return PrintArrived(DataFile, cmd.OutOrStdout())
 		}},
 	)
-	return cmd
+	return fence
 }
 
 // keepMounted prints the command that starts a session in its container, and waits.
 func keepMounted(cmd *cobra.Command, _ []string) error {
 	program, err := os.Executable()
 	if err == nil {
-		err = json.NewEncoder(cmd.OutOrStdout()).Encode([]string{program, "fence", podCommand, "session", strconv.Itoa(os.Getpid())})
+		err = json.NewEncoder(cmd.OutOrStdout()).Encode([]string{program, "fence", Command, "session", strconv.Itoa(os.Getpid())})
 	}
 	if err != nil {
 		return fmt.Errorf("printing the session's command: %w", err)
@@ -72,7 +87,7 @@ func runSession(cmd *cobra.Command, args []string) error {
 	if err != nil || pid <= 0 {
 		return fmt.Errorf("%q is not the ID of a process", args[0])
 	}
-	if err := serveWrites(cmd.Context(), dataFile, cmd.InOrStdin(), cmd.OutOrStdout()); err != nil {
+	if err := ServeWrites(cmd.Context(), DataFile, cmd.InOrStdin(), cmd.OutOrStdout()); err != nil {
 		return err
 	}
 	main, err := os.FindProcess(pid)
@@ -86,11 +101,11 @@ func runSession(cmd *cobra.Command, args []string) error {
 type writer struct {
 	file *os.File
 	mu   sync.Mutex
-	last report
+	last Report
 }
 
-// serveWrites writes until in ends. It answers each line with a report, also while a write hangs.
-func serveWrites(ctx context.Context, path string, in io.Reader, out io.Writer) error {
+// ServeWrites writes until in ends. It answers each line with a report, also while a write hangs.
+func ServeWrites(ctx context.Context, path string, in io.Reader, out io.Writer) error {
 	flags := os.O_WRONLY | os.O_CREATE | os.O_EXCL
 	if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeDevice != 0 {
 		flags = os.O_WRONLY
@@ -112,14 +127,14 @@ func serveWrites(ctx context.Context, path string, in io.Reader, out io.Writer) 
 		_ = file.Close()
 	}()
 	for lines := bufio.NewScanner(in); lines.Scan(); {
-		if err := json.NewEncoder(out).Encode(w.update(func(*report) {})); err != nil {
+		if err := json.NewEncoder(out).Encode(w.update(func(*Report) {})); err != nil {
 			return fmt.Errorf("printing a report: %w", err)
 		}
 	}
 	return nil
 }
 
-func (w *writer) update(change func(*report)) report {
+func (w *writer) update(change func(*Report)) Report {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	change(&w.last)
@@ -139,19 +154,20 @@ func (w *writer) beginNext() {
 }
 
 func (w *writer) writeNext() {
-	number := w.update(func(r *report) { r.Begun++ }).Begun
+	number := w.update(func(r *Report) { r.Begun++ }).Begun
 	_, err := w.file.WriteAt(fmt.Appendf(nil, "%-*d", blockSize, number), 0)
 	if err == nil {
 		err = syncData(w.file)
 	}
 	if err != nil {
-		w.update(func(r *report) { r.Failed, r.Error = max(r.Failed, number), err.Error() })
+		w.update(func(r *Report) { r.Failed, r.Error = max(r.Failed, number), err.Error() })
 		return
 	}
-	w.update(func(r *report) { r.Succeeded = max(r.Succeeded, number) })
+	w.update(func(r *Report) { r.Succeeded = max(r.Succeeded, number) })
 }
 
-func printArrived(path string, out io.Writer) error {
+// PrintArrived prints the number of the last write that has reached the volume.
+func PrintArrived(path string, out io.Writer) error {
 	file, err := os.Open(path)
 	if err != nil {
 		return fmt.Errorf("opening the test's file: %w", err)

@@ -1,4 +1,4 @@
-package fencetest
+package testpod
 
 import (
 	"cmp"

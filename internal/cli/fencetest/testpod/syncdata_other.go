@@ -1,6 +1,6 @@
 //go:build !linux
 
-package fencetest
+package testpod
 
 import "os"
 

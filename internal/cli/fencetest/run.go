@@ -1,0 +1,233 @@
+package fencetest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/drain"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// unmountTimeout is how long a node that was just drained may take to report that its volumes are unmounted.
+const unmountTimeout = time.Minute
+
+// run is one run of the command.
+type run struct {
+	options
+	connection *statuscmd.Connection
+	confirm    func(context.Context) error
+	client     kubernetes.Interface
+	dynamic    dynamic.Interface
+	// next is printed after a run that has passed.
+	next status.Next
+}
+
+// start returns the exit code, and the error that remains to be printed. class is empty for all that need a test.
+func (r *run) start(ctx context.Context, class string) (int, error) {
+	client, config, err := r.connection.Open(ctx)
+	if err != nil {
+		return exitError, err
+	}
+	r.client = client
+	if r.dynamic, err = dynamic.NewForConfig(config); err != nil {
+		return exitError, fmt.Errorf("creating a client from the kubeconfig: %w", err)
+	}
+	r.next = status.Next{Why: "See what is left to do.", Command: statuscmd.AskAgain}
+
+	if r.onlyCleanup {
+		t, err := r.newTest(ctx, class)
+		if err != nil {
+			return exitError, err
+		}
+		r.Say("Nothing is left of an earlier test in namespace %s.", t.installed.Namespace)
+		return 0, nil
+	}
+
+	classes := []string{class}
+	if class == "" {
+		if classes, err = r.findClasses(ctx); err != nil {
+			return exitError, err
+		}
+	}
+	if len(classes) == 0 {
+		r.Say("No StorageClass needs a test. To test one again, or one whose driver ha-sidecar does not know, name it.")
+		return 0, nil
+	}
+
+	// A class that cannot be tested does not keep the others from it.
+	tests, refusal := r.prepareAll(ctx, classes)
+	if len(tests) == 0 {
+		return exitError, refusal
+	}
+	code, err := r.testOnOneNode(ctx, tests)
+	if err = errors.Join(refusal, err); err != nil {
+		return cmp.Or(code, exitError), err
+	}
+	return code, nil
+}
+
+// findClasses asks the leaders which classes need a test. Those that are in use come first.
+func (r *run) findClasses(ctx context.Context) ([]string, error) {
+	s, err := r.connection.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	var inUse, unused []string
+	for _, in := range s.Instances {
+		if in.SurveyedAt.IsZero() && !in.LeftToCluster {
+			return nil, fmt.Errorf("the leader for %s has not reported its StorageClasses; try again in a few seconds, or name a class", in.Name)
+		}
+		for _, c := range in.Classes {
+			if c.NeedsTest() && c.InUse {
+				inUse = append(inUse, c.Name)
+			} else if c.NeedsTest() {
+				unused = append(unused, c.Name)
+			}
+		}
+	}
+	return append(inUse, unused...), nil
+}
+
+// newTest reads a class, if one is named, finds the ha-sidecar that reads its results, and cleans up after a test that was
+// killed there.
+func (r *run) newTest(ctx context.Context, class string) (t *test, err error) {
+	t = &test{options: r.options, connection: r.connection, client: r.client, dynamic: r.dynamic}
+
+	var sidecarLease string
+	if class != "" {
+		if t.class, err = t.client.StorageV1().StorageClasses().Get(ctx, class, metav1.GetOptions{}); err != nil {
+			return nil, fmt.Errorf("reading the StorageClass: %w", err)
+		}
+		driver := classfence.DriverOf(t.class)
+		if strings.Contains(driver, "/") {
+			return nil, fmt.Errorf("provisioner %s is not a CSI driver, and so has no fence", driver)
+		}
+		sidecarLease = leader.SanitizeName(coverage.LeasePrefix + strings.ToLower(driver))
+	}
+
+	if t.installed, err = r.connection.Find(ctx, sidecarLease); err != nil {
+		return nil, err
+	}
+	return t, t.cleanUpEarlier(ctx)
+}
+
+// prepareAll returns the tests that can run, and why the others cannot.
+func (r *run) prepareAll(ctx context.Context, classes []string) (tests []*test, refusal error) {
+	for _, class := range classes {
+		t, err := r.newTest(ctx, class)
+		if err != nil {
+			return nil, err
+		}
+
+		if err := t.prepare(ctx); err != nil {
+			refusal = errors.Join(refusal, fmt.Errorf("StorageClass %s is not tested: %w", class, err))
+			continue
+		}
+		r.node = t.node // an earlier failure may have chosen it
+		tests = append(tests, t)
+	}
+	return tests, refusal
+}
+
+// testOnOneNode asks, drains a node for the tests, and returns their gravest exit code.
+func (r *run) testOnOneNode(ctx context.Context, tests []*test) (code int, _ error) {
+	drainer := drain.Drainer{Client: r.client, Progress: r.Progress, DisableEviction: r.disableEviction}
+	node, err := r.chooseNode(ctx, drainer, tests)
+	if err != nil {
+		return exitError, err
+	}
+	pods, err := drainer.Pods(ctx, node.Name)
+	if err != nil {
+		return exitError, err
+	}
+
+	// A user who has drained the node has agreed already.
+	wasDrained := node.Spec.Unschedulable && len(pods) == 0
+	if !wasDrained {
+		r.announce(tests, node.Name, pods)
+		if err := r.confirm(ctx); err != nil {
+			return exitError, err
+		}
+	}
+
+	err = drainer.While(ctx, node.Name, func() error {
+		for _, t := range tests {
+			last, err := t.play(ctx, node.Name, cmp.Or(r.connection.Namespace(), t.installed.Namespace))
+			code = graver(code, last)
+			if err = errors.Join(err, r.declare(ctx, t)); err != nil {
+				return err // the node may need a reboot now
+			}
+		}
+		return nil
+	})
+
+	if slices.ContainsFunc(tests, func(t *test) bool { return t.hasPassed }) {
+		r.printLimits()
+	}
+	return code, err
+}
+
+// graver keeps the first code that is no pass, unless the later one is a failure.
+func graver(code, later int) int {
+	if code == 0 || later == exitFailed {
+		return later
+	}
+	return code
+}
+
+func (r *run) announce(tests []*test, node string, pods []v1.Pod) {
+	for _, t := range tests {
+		r.Say("StorageClass %s: the %s fence will be tested with a scratch volume.", t.class.Name, t.kind)
+	}
+	r.Say("The test drains node %s, which takes a few minutes. If the storage lets writes hang, that node needs a reboot afterwards.", node)
+	r.Say("%s", drain.Describe(node, pods))
+}
+
+// play tests the class on a node that has been drained.
+func (t *test) play(ctx context.Context, name, namespace string) (int, error) {
+	var node *v1.Node
+	patient := t.Progress
+	patient.Timeout = min(patient.Timeout, unmountTimeout)
+	err := patient.Await(ctx, "node "+name+" to be empty", func() (err error) {
+		if node, err = t.getNode(ctx, name); err != nil {
+			return err
+		}
+		return t.checkDrained(ctx, node)
+	})
+	if err != nil {
+		return exitError, err
+	}
+
+	return t.testSorts(ctx, func(s shape) (int, error) { return t.playRound(ctx, namespace, node, s) })
+}
+
+// playRound tests one scratch volume, from its creation to its deletion.
+func (t *test) playRound(ctx context.Context, namespace string, node *v1.Node, s shape) (int, error) {
+	t.shape, t.seen = s, evidence{}
+	err := t.createRecord(context.WithoutCancel(ctx), namespace)
+	if err != nil {
+		return exitError, err
+	}
+	defer t.startHeartbeat(ctx)()
+
+	if err = t.gather(ctx, node); ctx.Err() != nil {
+		t.Step("Interrupted. If you interrupt the cleanup too, finish it with fence test --cleanup")
+		err = statuscmd.ErrInterrupted
+	}
+	return t.conclude(context.WithoutCancel(ctx), err)
+}

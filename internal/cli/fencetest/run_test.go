@@ -1,0 +1,121 @@
+package fencetest
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/drain"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+func (w *world) newRun() *run { return &run{options: w.options, client: w.api} }
+
+func TestPassDeclaresOnlyTheFenceOfAListedDriver(t *testing.T) {
+	for name, c := range map[string]struct {
+		change     func(*world)
+		annotation string
+		byHand     bool
+	}{
+		"a listed driver":    {func(*world) {}, "detach", false},
+		"an unlisted driver": {func(w *world) { w.class.Provisioner = "csi.example.com" }, "", true},
+		"another fence":      {func(w *world) { w.kind = classfence.Network }, "", true},
+		"no pass":            {func(w *world) { w.hasPassed = false }, "", false},
+		"a sidecar":          {func(w *world) { w.installed.Lease = "ha-sidecar-csi-hpe-com" }, "", false},
+		"ruled out":          {func(w *world) { w.class.Annotations = map[string]string{classfence.Annotation: "none"} }, "none", false},
+		"ruled out by value": {func(w *world) { w.installed.Container.Args = []string{"--class-fences=fast=none"} }, "", false},
+	} {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.class.Provisioner, w.installed.Lease = "csi.hpe.com", coverage.ClusterLease
+			w.declared, w.hasPassed = classfence.None, true
+			c.change(w)
+			w.api.Add(w.class)
+			w.class = fakeapi.Get[storagev1.StorageClass](w.api, "", "fast")
+
+			r := w.newRun()
+			wantError(t, r.declare(t.Context(), w.test), "")
+			annotation := fakeapi.Get[storagev1.StorageClass](w.api, "", "fast").Annotations[classfence.Annotation]
+			if annotation != c.annotation || strings.Contains(r.next.Command, "annotate") != c.byHand {
+				t.Errorf("%s: the annotation is %q, and the next step %q", name, annotation, r.next.Command)
+			}
+		})
+	}
+}
+
+func TestOnlyAStoredPassCounts(t *testing.T) {
+	failing := passing()
+	*failing.arrived = 70
+	for name, c := range map[string]struct {
+		seen evidence
+		want bool
+	}{"passed": {passing(), true}, "failed": {failing, false}, "inconclusive": {evidence{}, false}} {
+		inWorld(t, func(t *testing.T, w *world) {
+			wantError(t, w.createRecord(t.Context(), namespace), "")
+			w.seen = c.seen
+			if _, err := w.conclude(t.Context(), nil); err != nil || w.hasPassed != c.want {
+				t.Errorf("%s: the class has passed: %v; the error is %v", name, w.hasPassed, err)
+			}
+		})
+	}
+}
+
+// putInService uncordons both nodes, and gives them the class's driver.
+func (w *world) putInService() {
+	w.node = ""
+	for _, name := range []string{"n1", "n2"} {
+		fakeapi.Edit(w.api, "", name, func(node *v1.Node) { node.Spec.Unschedulable = false })
+		w.api.Add(&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: storagev1.CSINodeSpec{Drivers: []storagev1.CSINodeDriver{{Name: w.class.Provisioner}}}})
+	}
+}
+
+func TestNodeIsChosenWhoseDrainDisturbsLeast(t *testing.T) {
+	database := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db"}, Spec: v1.PodSpec{
+		NodeName: "n1", Volumes: []v1.Volume{{VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "db"}}}},
+	}}
+
+	for name, c := range map[string]struct {
+		change        func(*world)
+		want, refusal string
+	}{
+		"both are alike": {func(*world) {}, "n1", ""},
+		"a stateful pod": {func(w *world) { w.api.Add(database.DeepCopy()) }, "n2", ""},
+		"the control plane": {func(w *world) {
+			w.editNode(func(n *v1.Node) { n.Labels = map[string]string{"node-role.kubernetes.io/control-plane": ""} })
+		}, "n2", ""},
+		"a cordoned node": {func(w *world) { w.editNode(func(n *v1.Node) { n.Spec.Unschedulable = true }) }, "", "two Ready nodes"},
+		"a failed node":   {func(w *world) { w.editNode(func(n *v1.Node) { n.Status.Conditions[0].Status = v1.ConditionUnknown }) }, "", "two Ready nodes"},
+		"no driver":       {func(w *world) { fakeapi.Delete[storagev1.CSINode](w.api, "", "n2") }, "", "two Ready nodes"},
+	} {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.putInService()
+			c.change(w)
+
+			node, err := w.newRun().chooseNode(t.Context(), drain.Drainer{Client: w.api}, []*test{w.test})
+			wantError(t, err, c.refusal)
+			if err == nil && node.Name != c.want {
+				t.Errorf("%s: chose %s, want %s", name, node.Name, c.want)
+			}
+		})
+	}
+}
+
+func TestNothingIsChangedUnlessTheUserAgrees(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.putInService()
+		r := w.newRun()
+		r.confirm = func(context.Context) error { return errors.New("the answer is not yes") }
+
+		_, err := r.testOnOneNode(t.Context(), []*test{w.test})
+		wantError(t, err, "not yes")
+		if w.api.Served("patch", "nodes")+w.api.Served("create", "configmaps") > 0 {
+			t.Errorf("the requests were %v", w.api.Actions())
+		}
+	})
+}

@@ -1,0 +1,185 @@
+package powercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/drain"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+const testHelp = `test proves that the entries of the power file switch the right machines. It asks once, and then takes
+one node after another: it drains the node, switches its machine off and on, and uncordons the node.
+Without NODE, it tests the nodes that need it. It stops at the first one that does not pass.
+
+With a wrong entry, another machine is off for about a minute. Ctrl-C switches the machine on again.
+
+Exit codes:
+  0  passed
+  1  the test has failed, or was refused or interrupted
+  2  the command line is wrong`
+
+const (
+	// resultTimeout lets the leader read the results several times.
+	resultTimeout = time.Minute
+	// leaderPause spares the leader, which makes a survey for each report.
+	leaderPause = 2 * time.Second
+)
+
+// tester is one run of power test.
+type tester struct {
+	statuscmd.Progress
+	confirm func(context.Context) error
+	// askLeader returns the report of ha-sidecar cluster.
+	askLeader func(context.Context) (status.Instance, error)
+	// reboot tests a node that is drained.
+	reboot  func(ctx context.Context, node string) error
+	drainer drain.Drainer
+}
+
+func newTest() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "test [NODE...]", Short: "Prove the power devices by a reboot of each node", Long: testHelp, ValidArgsFunction: cobra.NoFileCompletions,
+		Example: "  power test           each node that needs it\n  power test worker-1  that node, also if it is proven",
+	}
+	connection, confirm := statuscmd.NewConnection(cmd), statuscmd.AddYes(cmd)
+	cmd.Flags().Lookup("namespace").Hidden = true
+	disableEviction := cmd.Flags().Bool("disable-eviction", false, "drain the nodes in spite of disruption budgets")
+	timeout := cmd.Flags().Duration("timeout", 5*time.Minute, "limit for each step, except for a boot, which may take 20m")
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *timeout <= 0 {
+			return statuscmd.WithCode(exitUsage, errors.New("--timeout must be positive"))
+		}
+
+		ctx, stop := drain.UntilSignal(cmd.Context())
+		defer stop()
+		client, _, err := connection.Open(ctx)
+		if err != nil {
+			return statuscmd.WithCode(exitFailed, err)
+		}
+
+		progress := statuscmd.Progress{Out: cmd.OutOrStdout(), Began: time.Now(), Timeout: *timeout}
+		t := newTester(progress, connection, client)
+		t.confirm = confirm
+		t.drainer.DisableEviction = *disableEviction
+		if err := t.run(ctx, nodeNames(args)); err != nil {
+			return statuscmd.WithCode(exitFailed, drain.Advise(cmd, err))
+		}
+
+		statuscmd.PrintNext(cmd, status.Next{Why: "See what is left to do.", Command: statuscmd.AskAgain})
+		return nil
+	}
+	return cmd
+}
+
+func newTester(progress statuscmd.Progress, connection *statuscmd.Connection, client kubernetes.Interface) *tester {
+	return &tester{
+		Progress: progress, drainer: drain.Drainer{Client: client, Progress: progress},
+		askLeader: func(ctx context.Context) (status.Instance, error) { return askLeader(ctx, connection) },
+		reboot:    rebooter{progress, connection, client}.reboot,
+	}
+}
+
+func nodeNames(args []string) (names []string) {
+	for _, arg := range args {
+		if name := strings.TrimPrefix(strings.ToLower(strings.TrimSpace(arg)), "node/"); !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// run tests the named nodes, or else those that need it.
+func (t *tester) run(ctx context.Context, named []string) error {
+	in, err := t.askLeader(ctx)
+	if err != nil {
+		return err
+	}
+	if !statuscmd.HasPowerFence(in) {
+		return errors.New("ha-sidecar has no power file; see docs/setup/power-fence.md")
+	}
+
+	nodes := named
+	if len(named) == 0 {
+		nodes = in.NeedRebootTest
+	}
+	if len(nodes) == 0 {
+		t.Say("No node needs a reboot test. To test one again, or one that has failed, name it.")
+		return nil
+	}
+	if err := t.ask(ctx, nodes); err != nil {
+		return err
+	}
+
+	for _, node := range nodes {
+		// One reboot proves an entry for several nodes, or the right of an account.
+		if len(named) == 0 && !slices.Contains(in.NeedRebootTest, node) {
+			continue
+		}
+
+		if err := t.drainer.While(ctx, node, func() error { return t.reboot(ctx, node) }); err != nil {
+			return fmt.Errorf("testing node %s: %w", node, err)
+		}
+		if in, err = t.awaitResult(ctx, node); err != nil {
+			return err
+		}
+		t.Say("PASSED: the power devices of node %s switch its machine.", node)
+	}
+	return nil
+}
+
+// ask fails, before any node is touched, if one of them cannot be drained.
+func (t *tester) ask(ctx context.Context, nodes []string) error {
+	t.Say("The test drains and reboots these nodes, one after another: %s.", text.Names(nodes))
+	t.Say("With a wrong entry in the power file, another machine is off for about a minute.")
+	for _, node := range nodes {
+		if _, err := t.drainer.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{}); err != nil {
+			return fmt.Errorf("reading node %s: %w", node, err)
+		}
+		pods, err := t.drainer.Pods(ctx, node)
+		if err != nil {
+			return err
+		}
+		t.Say("%s", drain.Describe(node, pods))
+	}
+	return t.confirm(ctx)
+}
+
+// awaitResult returns the first report in which the leader no longer asks for the test of a node. If the connection to the
+// test was lost, only this shows how it has ended.
+func (t *tester) awaitResult(ctx context.Context, node string) (in status.Instance, err error) {
+	patient := t.Progress
+	patient.Timeout = min(patient.Timeout, resultTimeout)
+	err = patient.Await(ctx, "the leader to accept the result", func() (err error) {
+		if in, err = t.askLeader(ctx); err == nil {
+			err = checkProven(in, node)
+		}
+		if err != nil {
+			time.Sleep(leaderPause)
+		}
+		return err
+	})
+	return in, err
+}
+
+func checkProven(in status.Instance, node string) error {
+	// The next test could switch off a machine that this one has shown to be wrongly named.
+	if i := slices.IndexFunc(in.Problems, func(p status.Problem) bool { return p.Code == status.PowerTestFailed }); i >= 0 {
+		return errors.New(in.Problems[i].Message + "; " + in.Problems[i].Remedy)
+	}
+	if slices.Contains(in.NeedRebootTest, node) {
+		return errors.New("node " + node + " is not proven; if this lasts, repeat its test")
+	}
+	return nil
+}

@@ -1,0 +1,112 @@
+package powercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/drain"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+func TestNodesAreRebootedOneAfterAnotherUntilOneDoesNotPass(t *testing.T) {
+	// A result changes the leader's report as the reboot of a node would.
+	type result func(in *status.Instance, node string) error
+	passes := func(in *status.Instance, node string) error {
+		in.NeedRebootTest = slices.DeleteFunc(slices.Clone(in.NeedRebootTest), func(name string) bool { return name == node })
+		return nil
+	}
+	provesAll := func(in *status.Instance, _ string) error { in.NeedRebootTest = nil; return nil }
+	failsUnseen := func(in *status.Instance, node string) error {
+		in.Problems = []status.Problem{{Code: status.PowerTestFailed, Message: "another machine"}}
+		return passes(in, node)
+	}
+
+	for name, c := range map[string]struct {
+		named, want []string
+		result      result
+		refuses     bool
+		err         string
+	}{
+		"all that need it":        {want: []string{"n1", "n2"}, result: passes},
+		"a named node":            {named: []string{"n3"}, want: []string{"n3"}, result: passes},
+		"one entry for all":       {want: []string{"n1"}, result: provesAll},
+		"the test fails":          {want: []string{"n1"}, result: func(*status.Instance, string) error { return errors.New("wrong") }, err: "wrong"},
+		"its failure is not seen": {want: []string{"n1"}, result: failsUnseen, err: "another machine"},
+		"it has no result":        {want: []string{"n1"}, result: func(*status.Instance, string) error { return nil }, err: "not proven"},
+		"the user says no":        {refuses: true, err: "not yes"},
+		"a node does not exist":   {named: []string{"n1", "n9"}, err: "n9"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			api := fakeapi.New()
+			for _, node := range []string{"n1", "n2", "n3"} {
+				api.Add(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}})
+			}
+			cordoned := func() (names []string) {
+				for _, node := range fakeapi.List[v1.Node](api) {
+					if node.Spec.Unschedulable {
+						names = append(names, node.Name)
+					}
+				}
+				return names
+			}
+
+			in := status.Instance{Fence: "power", NeedRebootTest: []string{"n1", "n2"}}
+			progress := statuscmd.Progress{Out: io.Discard, Timeout: time.Minute}
+			var rebooted []string
+			err := (&tester{
+				Progress: progress, drainer: drain.Drainer{Client: api, Progress: progress},
+				askLeader: func(context.Context) (status.Instance, error) { return in, nil },
+				confirm:   func(context.Context) error { return map[bool]error{true: errors.New("not yes")}[c.refuses] },
+				reboot: func(_ context.Context, node string) error {
+					if !slices.Equal(cordoned(), []string{node}) {
+						t.Errorf("%s: %s is rebooted while %v are cordoned", name, node, cordoned())
+					}
+					rebooted = append(rebooted, node)
+					return c.result(&in, node)
+				},
+			}).run(t.Context(), c.named)
+
+			if !slices.Equal(rebooted, c.want) || len(cordoned()) > 0 || (err == nil) != (c.err == "") || !strings.Contains(fmt.Sprint(err), c.err) {
+				t.Errorf("%s: rebooted %v, left %v cordoned, and returned %v", name, rebooted, cordoned(), err)
+			}
+		})
+	}
+}
+
+func TestRebootTestRunsInAStandbyOnAnotherNode(t *testing.T) {
+	replica := func(name, node string) v1.Pod {
+		return v1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: v1.PodSpec{NodeName: node}, Status: v1.PodStatus{
+			Phase: v1.PodRunning, Conditions: []v1.PodCondition{{Type: v1.PodReady, Status: v1.ConditionTrue}},
+		}}
+	}
+
+	for tested, want := range map[string]string{"n1": "standby", "n2": "leader", "n3": "standby"} {
+		if host, err := chooseHost([]v1.Pod{replica("leader", "n1"), replica("standby", "n2")}, "leader", tested); host.Name != want || err != nil {
+			t.Errorf("the test of %s runs in %q, want %s: %v", tested, host.Name, want, err)
+		}
+	}
+}
+
+func TestOnlyPodsThatWereReadyHaveToComeBack(t *testing.T) {
+	r := rebooter{client: fakeapi.New(&v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "agent"}, Spec: v1.PodSpec{NodeName: "a"}})}
+
+	if err := r.checkPods(t.Context(), "a", nil); err == nil {
+		t.Error("the next node would be switched off before a pod of this one is back")
+	}
+	if err := r.checkPods(t.Context(), "a", sets.New("ns/agent")); err != nil {
+		t.Errorf("a pod that was broken before fails the test: %v", err)
+	}
+}

@@ -1,0 +1,34 @@
+package release
+
+import (
+	"regexp"
+	"strings"
+)
+
+// DefaultName is the name of the Helm release, and of its namespace, in the manual.
+const DefaultName = "ha-sidecar"
+
+var plainWord = regexp.MustCompile(`^[\w./=-]+$`)
+
+// ShellWord quotes text, where that is needed, so that a shell takes it as one word.
+func ShellWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// Upgrade returns the command that changes some values of a Helm release, each given as KEY=VALUE, and nothing else.
+// It names the chart that the release has, since any other could bring another version of ha-sidecar.
+func Upgrade(name, namespace string, values ...string) string {
+	chart := "kubectl ha-sidecar chart"
+	if name != DefaultName || namespace != DefaultName {
+		chart += " " + ShellWord(name) + " -n " + ShellWord(namespace)
+	}
+
+	command := "helm upgrade " + ShellWord(name) + ` "$(` + chart + `)" -n ` + ShellWord(namespace) + " --reuse-values"
+	for _, value := range values {
+		command += " --set " + ShellWord(value)
+	}
+	return command
+}

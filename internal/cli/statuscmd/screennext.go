@@ -1,0 +1,49 @@
+package statuscmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// nextError is an error after which Exit prints the next step.
+type nextError struct {
+	error
+	next status.Next
+}
+
+func (e nextError) Unwrap() error { return e.error }
+
+// WithNext makes Exit end the output with a step, after the error.
+func WithNext(err error, next status.Next) error { return nextError{err, next} }
+
+// PrintNext ends the output of a command with the next step.
+func PrintNext(cmd *cobra.Command, next status.Next) {
+	out := cmd.OutOrStdout()
+	p := (&options{color: "auto"}).printerFor(out)
+	_, _ = io.WriteString(out, p.formatNext(forContext(cmd, next))) // the command's work is done
+}
+
+// forContext warns if a flag has chosen the cluster. The command would otherwise be pasted into another one.
+func forContext(cmd *cobra.Command, next status.Next) status.Next {
+	namesCluster := slices.ContainsFunc([]string{"kubeconfig", "context", "cluster", "server"}, cmd.Flags().Changed)
+	if namesCluster && next.Command != "" && !strings.HasPrefix(next.Command, cmd.CommandPath()) {
+		next.Why += " First make this cluster your current context, because the command names none."
+	}
+	return next
+}
+
+// formatNext never wraps the command, so that it can be pasted.
+func (p printer) formatNext(next status.Next) string {
+	if next.Command == "" {
+		return ""
+	}
+
+	why := strings.TrimSpace(strings.ReplaceAll(p.wrap(1, "", markupf("%s", next.Why)), "\n ", "\n"))
+	return fmt.Sprintf("\n%s\n%s %s\n", why, p.paint(bold, "Next:"), plain(next.Command))
+}

@@ -1,0 +1,114 @@
+package manual
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
+)
+
+// Status is the command that a user repeats.
+const Status = "kubectl ha-sidecar status -A"
+
+// askAgainAfter is how long a user waits before repeating Status.
+const askAgainAfter = 2 * time.Second
+
+var nextLine = regexp.MustCompile(`(?m)^Next: (.*)\n*\z`)
+
+// Paster is a user without a checkout, who sits at a terminal, answers yes, and does nothing but paste each Next: line.
+type Paster struct {
+	// Home is the working directory.
+	Home string
+	// ByHand is called with each screen before its Next: line is pasted. It does what no command can, such as filling in
+	// passwords. It may be nil.
+	ByHand func(screen string) error
+	// Commands has what was pasted, apart from Status.
+	Commands []string
+
+	env  []string
+	logf func(format string, args ...any)
+}
+
+// NewPaster installs kubectl, Helm and the plugin below home, which must be empty.
+func NewPaster(r *rig.Rig, home string, logf func(format string, args ...any)) (*Paster, error) {
+	bin := filepath.Join(home, "bin")
+	if err := os.Mkdir(bin, 0o755); err != nil {
+		return nil, err
+	}
+
+	for name, command := range map[string][]string{"kubectl": {"localcluster", "kubectl"}, "helm": {"helm"}, rig.Plugin: {rig.Plugin}} {
+		program, err := rig.Program(command[0])
+		if err != nil {
+			return nil, err
+		}
+		wrapper := fmt.Sprintf("#!/bin/sh\nexec %q %s \"$@\"\n", program, strings.Join(command[1:], " "))
+		if err := os.WriteFile(filepath.Join(bin, name), []byte(wrapper), 0o755); err != nil { //nolint:gosec // it is a program
+			return nil, err
+		}
+	}
+
+	env := []string{"HOME=" + home, "TMPDIR=" + home, "SHELL=/bin/sh", "PATH=" + bin + ":/usr/bin:/bin", "KUBECONFIG=" + r.Cluster.Kubeconfig()}
+	return &Paster{Home: home, env: env, logf: logf}, nil
+}
+
+// Run runs a command line on a terminal, and returns its screen.
+func (p *Paster) Run(ctx context.Context, line string) rig.Screen {
+	// script gives the command a terminal. Only a command that asks gets an answer, which the terminal would echo.
+	cmd := exec.CommandContext(ctx, "script", "--quiet", "--return", "--command", line, os.DevNull)
+	cmd.Dir = p.Home
+	cmd.Env = p.env
+	if strings.Contains(line, " test") {
+		cmd.Stdin = strings.NewReader("y\n")
+	}
+
+	out, err := cmd.CombinedOutput()
+	if cmd.ProcessState == nil {
+		return rig.Screen{Text: err.Error(), ExitCode: -1}
+	}
+	return rig.Screen{Text: strings.ReplaceAll(string(out), "\r", ""), ExitCode: cmd.ProcessState.ExitCode()}
+}
+
+// Follow runs a command line, and then each Next: line, until Status exits with 0 and has none. After a command without
+// such a line, the user asks Status again.
+func (p *Paster) Follow(ctx context.Context, line string) error {
+	for last := ""; ; {
+		screen := p.Run(ctx, line)
+		if screen.Text != last {
+			p.logf("$ %s\n%s", line, screen.Text)
+		}
+		last = screen.Text
+
+		next := nextLine.FindStringSubmatch(screen.Text)
+		if line != Status {
+			p.Commands = append(p.Commands, line)
+		}
+
+		switch {
+		case ctx.Err() != nil:
+			return fmt.Errorf("the Next: lines lead to no end: %w", context.Cause(ctx))
+		case next != nil:
+		case line == Status && screen.ExitCode == 0:
+			return nil
+		case line != Status && screen.ExitCode != 0:
+			return fmt.Errorf("%s has failed with code %d, and names no next step", line, screen.ExitCode)
+		default:
+			next = []string{"", Status}
+		}
+
+		if p.ByHand != nil {
+			if err := p.ByHand(screen.Text); err != nil {
+				return err
+			}
+		}
+		if next[1] == line {
+			time.Sleep(askAgainAfter)
+		}
+		line = next[1]
+	}
+}
