@@ -3,10 +3,10 @@
 $(BIN)/debian: hack/real.mk
 	@rm -rf $@ && ./hack/debian.sh $@ containerd runc containernetworking-plugins util-linux mount coreutils findutils dash busybox-static e2fsprogs xfsprogs postgresql nftables
 
-# The source of the fence agent and of the simulated IPMI controllers. Python cannot save compiled modules in a
+# The source of the fence agents and of the simulated IPMI controllers. Python cannot save compiled modules in a
 # read-only container, and an image keeps no times to check them by.
 $(BIN)/debian-ipmi: hack/real.mk
-	@rm -rf $@ && ./hack/debian.sh $@ dash busybox-static fence-agents ipmitool openipmi
+	@rm -rf $@ && ./hack/debian.sh $@ dash busybox-static fence-agents inetutils-telnet ipmitool openipmi
 	@chroot $@ python3 -m compileall -qq --invalidation-mode=unchecked-hash $(AGENT_PYTHON) || { rm -rf $@; exit 1; }
 
 AGENT_PYTHON = /usr/share/fence/fencing.py $$(cd $(BIN)/debian-ipmi && printf '/%s ' usr/lib/python3.* usr/lib/python3/dist-packages/{pexpect,ptyprocess})
@@ -59,8 +59,9 @@ $(IMAGES)/cnpg-postgres.tar: $(MKIMAGE)
 		$(mkimage) --name=localhost/cnpg-postgres:$$version --path=$$home/bin /usr/share/zoneinfo/UTC /usr/share/postgresql \
 		$$home/bin/{initdb,pg_basebackup,pg_controldata,pg_ctl,pg_isready,pg_rewind,postgres} $$home/lib/{amcheck,dict_snowball,libpqwalreceiver,plpgsql}.so
 
-$(IMAGES)/ha-sidecar-ipmi.tar: $(BIN)/ha-sidecar $(BIN)/debian-ipmi $(BIN)/mkimage
-	@$(mkimage) --root=$(BIN)/debian-ipmi --entrypoint=/ha-sidecar $<=/ha-sidecar /usr/sbin/fence_ipmilan /usr/bin/{ipmitool,python3} \
+$(IMAGES)/ha-sidecar-agents.tar: $(BIN)/ha-sidecar $(BIN)/debian-ipmi $(BIN)/mkimage
+	@$(mkimage) --root=$(BIN)/debian-ipmi --entrypoint=/ha-sidecar --link=/usr/bin/telnet=inetutils-telnet $<=/ha-sidecar \
+		/usr/sbin/fence_{ipmilan,netio} /usr/bin/{inetutils-telnet,ipmitool,python3} \
 		$(AGENT_PYTHON) '/usr/share/fence/__pycache__' '/usr/lib/python3/dist-packages/pycurl*'
 
 $(BIN)/vcenter: agents/test/vcenter/main.go agents/go.mod
@@ -76,7 +77,7 @@ newest-kubelet:
 
 REAL_RIG := $(addprefix $(BIN)/,ha-sidecar kubectl-ha_sidecar localcluster helm simdriver) images
 # What a cluster with the vendors' sidecars and the power fence needs besides.
-POWER_RIG := $(addprefix $(IMAGES)/,csi-provisioner.tar csi-attacher.tar ha-sidecar-ipmi.tar)
+POWER_RIG := $(addprefix $(IMAGES)/,csi-provisioner.tar csi-attacher.tar ha-sidecar-agents.tar)
 CNPG_RIG := $(addprefix $(IMAGES)/,csi-provisioner.tar csi-attacher.tar cnpg.tar cnpg-postgres.tar)
 # The slow proofs have this build tag too.
 REAL_TAG := $(TAG),real

@@ -2,6 +2,10 @@ package rig
 
 import (
 	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -41,4 +45,26 @@ func (r *Rig) AddAdmissionRule(ctx context.Context, name string, rule AdmissionR
 // DisableAdmissionRule deletes the rule's binding.
 func (r *Rig) DisableAdmissionRule(ctx context.Context, name string) error {
 	return r.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings().Delete(ctx, name, metav1.DeleteOptions{})
+}
+
+const podSecurityConfig = `apiVersion: apiserver.config.k8s.io/v1
+kind: AdmissionConfiguration
+plugins:
+  - name: PodSecurity
+    configuration:
+      apiVersion: pod-security.admission.config.k8s.io/v1
+      kind: PodSecurityConfiguration
+      defaults: {enforce: %s}
+      exemptions: {namespaces: [kube-system]}
+`
+
+// setPodSecurity gives the API servers Config.PodSecurity, through a directory that all nodes share.
+func (r *Rig) setPodSecurity() error {
+	if r.cfg.PodSecurity == "" {
+		return nil
+	}
+
+	const name = "admission.yaml"
+	r.cfg.ClusterArgs = append(slices.Clip(r.cfg.ClusterArgs), "kube-apiserver=--admission-control-config-file="+filepath.Join(nodeSecondDir, name))
+	return os.WriteFile(filepath.Join(r.stateDirOf(SecondDriver), name), fmt.Appendf(nil, podSecurityConfig, r.cfg.PodSecurity), 0o600)
 }

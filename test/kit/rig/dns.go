@@ -26,8 +26,11 @@ func UntidyDNSValues() []string {
 func dnsAddress() netip.AddrPort { return netip.AddrPortFrom(ipmiAddress(0).Addr(), 53) }
 
 // startDNS answers in the place of the cluster's DNS pods, on the nodes' bridge. It forwards nothing.
-func (r *Rig) startDNS(context.Context) (err error) {
-	if r.dns, err = listenInside(r.network(), dnsAddress()); err != nil {
+func (r *Rig) startDNS(context.Context) error {
+	if err := inside(r.network(), func() (err error) {
+		r.dns, err = net.ListenPacket("udp", dnsAddress().String())
+		return err
+	}); err != nil {
 		return fmt.Errorf("listening for DNS queries: %w", err)
 	}
 	go r.serveDNS(r.dns)

@@ -141,7 +141,7 @@ func (r *Rig) AwaitNodeReady(ctx context.Context, name string) error {
 			return false
 		}
 		csiNode, err := r.Observer.factory.Storage().V1().CSINodes().Lister().Get(name)
-		return err == nil && slices.ContainsFunc(csiNode.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == Driver })
+		return err == nil && slices.ContainsFunc(csiNode.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == r.DriverName() })
 	})
 }
 

@@ -21,7 +21,7 @@ const claimSize = 1 << 30
 
 // NewClass creates a StorageClass for the driver, with a pass for the fence that works there. change may be nil.
 func (r *Rig) NewClass(ctx context.Context, name string, change func(*storagev1.StorageClass)) (*storagev1.StorageClass, error) {
-	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: Driver}
+	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: r.DriverName()}
 	if change != nil {
 		change(class)
 	}

@@ -85,6 +85,14 @@ type Config struct {
 	WithoutIPMI bool
 	// VCenter makes them VMs of a simulated vCenter instead, and installs the image with the built-in agents.
 	VCenter bool
+	// Outlets plugs them into Rig.PowerStrip instead.
+	Outlets bool
+	// DriverName, with ClusterMode on real nodes, installs Driver under another name, such as one that the catalog knows.
+	DriverName string
+	// KubeletDir, with ClusterMode on real nodes, is the kubelets' directory if that is not the default.
+	KubeletDir string
+	// PodSecurity, with ClusterMode and ControlPlaneOnNodes, is the level that each namespace but kube-system has by default.
+	PodSecurity string
 	// VendorNode, with ClusterMode on real nodes, runs the only replica of each driver's controller on that node.
 	VendorNode string
 	// MaxOffsPerHour goes into the power file, unless it is 0.
@@ -156,6 +164,8 @@ type Rig struct {
 	Dynamic      dynamic.Interface
 	// Redfish switches the virtual nodes, if Config.Redfish is set.
 	Redfish *bmc.Redfish
+	// PowerStrip switches the machines, if Config.Outlets is set. node-1 has outlet 1.
+	PowerStrip *bmc.PowerStrip
 	// Driver controls the driver's controller service.
 	Driver *simctl.Client
 	// Second controls SecondDriver's controller service, if it runs.
@@ -202,6 +212,9 @@ func Start(ctx context.Context, cfg Config) (*Rig, error) {
 		}
 		cfg.ClusterArgs = append([]string{"kube-apiserver=--enable-aggregator-routing=true"}, cfg.ClusterArgs...)
 		cfg.NodeArgs = append([]string{"--cluster-dns=" + dnsAddress().Addr().String(), "--cluster-domain=" + clusterDomain}, cfg.NodeArgs...)
+	}
+	if cfg.KubeletDir != "" {
+		cfg.NodeArgs = append([]string{"--root-dir=" + cfg.KubeletDir}, cfg.NodeArgs...)
 	}
 	if cfg.FastControllers {
 		cfg.ClusterArgs = append(testcluster.FastControllers(), cfg.ClusterArgs...)
@@ -268,6 +281,9 @@ func (r *Rig) Stop() error {
 	if r.Redfish != nil {
 		errs = append(errs, r.Redfish.Close())
 	}
+	if r.PowerStrip != nil {
+		errs, r.PowerStrip = append(errs, r.PowerStrip.Close()), nil
+	}
 	if r.vCenter != nil {
 		errs, r.vCenter = append(errs, r.vCenter.stop()), nil
 	}
@@ -306,6 +322,9 @@ func (r *Rig) startCluster(ctx context.Context) (err error) {
 		if err := os.MkdirAll(filepath.Join(r.cfg.Dir, dir), 0o755); err != nil {
 			return err
 		}
+	}
+	if err := r.setPodSecurity(); err != nil {
+		return err
 	}
 	if r.Cluster, err = testcluster.Start(ctx, r.clusterConfig()); err != nil {
 		return err

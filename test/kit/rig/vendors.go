@@ -1,20 +1,22 @@
 package rig
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/bmc"
 )
 
 const (
 	// vendorChart installs the simulated driver without ha-sidecar.
 	vendorChart = "test/kit/rig/vendorchart"
-	// agentImage has ha-sidecar and fence_ipmilan.
-	agentImage = "ha-sidecar-ipmi"
+	// agentImage has ha-sidecar, fence_ipmilan and fence_netio.
+	agentImage = "ha-sidecar-agents"
 	ipmiUser   = "admin"
 	// IPMIPassword is the password of all machines' management controllers.
 	IPMIPassword = "canary-4kq7zw9x" //nolint:gosec // of simulated controllers
@@ -29,6 +31,8 @@ func (r *Rig) vendorSteps() []step {
 	}
 	if r.cfg.VCenter {
 		steps = append(steps, step{"the vCenter", r.startVCenter})
+	} else if r.cfg.Outlets {
+		steps = append(steps, step{"the power strip", r.startPowerStrip})
 	} else if !r.cfg.WithoutIPMI {
 		steps = append(steps, step{"the machines' IPMI controllers", r.startIPMI})
 	}
@@ -75,18 +79,28 @@ func (r *Rig) installVendors(ctx context.Context) error {
 		replicas = 1
 	}
 	for _, driver := range r.drivers() {
-		stateDir := nodeStateDir
+		name, stateDir := r.DriverName(), nodeStateDir
 		if driver == SecondDriver {
-			stateDir = nodeSecondDir
+			name, stateDir = SecondDriver, nodeSecondDir
 		}
 		if _, err := r.Helm(ctx, "install", baseName(driver), vendorChart, "--create-namespace", "--wait", "--timeout=10m",
+			"--set=kubeletDir="+cmp.Or(r.cfg.KubeletDir, kube.DefaultKubeletDir),
 			setJSON("lax", r.cfg.Lax), "--set=node="+r.cfg.VendorNode, setJSON("attacherArgs", append([]string{}, r.cfg.AttacherArgs...)),
 			setJSON("attacherEnv", append([]string{}, r.cfg.AttacherEnv...)),
-			"--set=name="+driver, "--set=stateDir="+stateDir, setJSON("attachRequired", driver == Driver), setJSON("replicas", replicas)); err != nil {
+			"--set=name="+name, "--set=stateDir="+stateDir, setJSON("attachRequired", driver == Driver), setJSON("replicas", replicas)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// DriverName is the name under which Driver is installed.
+func (r *Rig) DriverName() string { return cmp.Or(r.cfg.DriverName, Driver) }
+
+// UpgradeVendor changes values of Driver's release on real nodes, and waits until its new pods are ready.
+func (r *Rig) UpgradeVendor(ctx context.Context, flags ...string) error {
+	_, err := r.Helm(ctx, append([]string{"upgrade", baseName(Driver), vendorChart, "--reuse-values", "--wait", "--timeout=10m"}, flags...)...)
+	return err
 }
 
 // IPMIDevices returns each machine's entry for the power file.

@@ -14,3 +14,5 @@ lax: false
 attacherArgs: []
 # Variables of external-attacher, as NAME=value.
 attacherEnv: []
+# The kubelets' directory.
+kubeletDir: /var/lib/kubelet

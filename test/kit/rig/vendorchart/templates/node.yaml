@@ -19,8 +19,8 @@ spec:
             - --node-id=$(NODE_NAME)
             - --state-dir=/storage
             - --health=none
-            - --registration-dir=/var/lib/kubelet/plugins_registry
-            - --kubelet-endpoint=/var/lib/kubelet/plugins/{{ .Values.name }}/socket
+            - --registration-dir=/registration
+            - --kubelet-endpoint={{ .Values.kubeletDir }}/plugins/{{ .Values.name }}/socket
             {{- if .Values.attachRequired }}
             - --array=/array
             {{- end }}
@@ -32,13 +32,15 @@ spec:
           securityContext: {privileged: true}
           volumeMounts:
             - {name: socket, mountPath: /run/csi}
-            - {name: kubelet, mountPath: /var/lib/kubelet, mountPropagation: Bidirectional}
+            - {name: registry, mountPath: /registration}
+            - {name: kubelet, mountPath: {{ .Values.kubeletDir }}, mountPropagation: Bidirectional}
             - {name: storage, mountPath: /storage}
             - {name: array, mountPath: /array}
             - {name: dev, mountPath: /dev}
       volumes:
-        - {name: socket, hostPath: {path: /var/lib/kubelet/plugins/{{ .Values.name }}, type: DirectoryOrCreate}}
-        - {name: kubelet, hostPath: {path: /var/lib/kubelet, type: Directory}}
+        - {name: socket, hostPath: {path: {{ .Values.kubeletDir }}/plugins/{{ .Values.name }}, type: DirectoryOrCreate}}
+        - {name: registry, hostPath: {path: {{ .Values.kubeletDir }}/plugins_registry, type: Directory}}
+        - {name: kubelet, hostPath: {path: {{ .Values.kubeletDir }}, type: Directory}}
         - {name: storage, hostPath: {path: {{ .Values.stateDir }}, type: Directory}}
         - {name: array, hostPath: {path: /var/lib/simdriver-array, type: Directory}}
         - {name: dev, hostPath: {path: /dev, type: Directory}}
