@@ -66,7 +66,7 @@ type causes struct {
 	// for the other deleted ones. cutOff has the boots that have lost a volume in that way.
 	detaches map[types.UID]bool
 	cutOff   sets.Set[boot]
-	// leftByTheirPods has the attachments whose pod had stopped before they were deleted.
+	// leftByTheirPods has the attachments whose pod had stopped, or was told to, before they were deleted.
 	leftByTheirPods sets.Set[types.UID]
 	// awaitsUserSince has when each node began to need a user, and rebootedByUser the boots that the user began.
 	awaitsUserSince map[string]time.Time
@@ -136,7 +136,8 @@ func (c *causes) noteDetaches() {
 		if c.detaches[attachment.UID] {
 			c.cutOff.Insert(boot{m, m.boots})
 		}
-		if !c.hasPodOn(m.name, name) {
+		isKept := func(pod *v1.Pod) bool { return workloadOf(pod) == name && isAlive(pod) }
+		if !slices.ContainsFunc(c.podsOn(m.name), isKept) {
 			c.leftByTheirPods.Insert(attachment.UID)
 		}
 	}
@@ -193,10 +194,11 @@ func (c *causes) noteStrikes() {
 	}
 }
 
-// hasOutlastedFailure reports whether a workload runs, or its pod only waits to mount again after a reboot.
+// hasOutlastedFailure reports whether a workload runs, or its pod only waits to mount again after a reboot. The last
+// writes of a pod whose successor has not started do not count.
 func (c *causes) hasOutlastedFailure(workload string) bool {
 	remounts := c.isMounting(workload) && c.podOf(workload).Status.Phase == v1.PodRunning
-	return remounts || c.runsWell(workload)
+	return remounts || c.runsWell(workload) && c.pendingOn(workload) == ""
 }
 
 func (c *causes) wasStruck(workload string) bool { return !c.struckAt[workload].IsZero() }

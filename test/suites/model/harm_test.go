@@ -104,8 +104,8 @@ func (w *world) checkCutOff(m *machine, name string) {
 		healthy = healthy && pod != nil && pod.UID == m.runs[name] && pod.DeletionTimestamp == nil
 	}
 	began := time.Now()
-	if va := w.attachments[name]; w.detachFence && va != nil && va.DeletionTimestamp != nil {
-		began = va.DeletionTimestamp.Time // nothing takes that back, however late the attacher is
+	if at, isDetached := w.detachBeganAt[publication{name, m.name}]; w.detachFence && isDetached {
+		began = at // nothing takes that back, however late the attacher is
 		healthy = healthy && w.brokenAt[[2]string{m.name, name}].Before(began)
 	}
 	if healthy && began.Sub(m.silentAt) > fenceEndsWithin {

@@ -104,7 +104,7 @@ func playDay(t *testing.T, seed uint64, protection string, totals map[string]int
 			w.testPower(w.lastMachine().name, true)
 		}
 		w.do(func() {
-			w.probeFailsAfter = h.about("probe").drawProbeTime()
+			w.probeFailsAfter = d.drawProbeTime()
 			d.neighbours.addTo(w)
 		})
 		w.spreadRenewals()
@@ -152,6 +152,16 @@ func (d *day) drawNeighboursAndTheirEvents(nodes int) []plannedEvent {
 		return nil
 	}
 	return []plannedEvent{{name: "an outage of one StorageClass", play: drawClassOutage(eventDraw{h, true}), pause: time.Second}}
+}
+
+// drawProbeTime leaves out the quick probes that the manual names as a limit, if one node has half of the members.
+func (d *day) drawProbeTime() time.Duration {
+	drawn, placement := d.about("probe").drawProbeTime(), d.neighbours.membersOn
+	d.logf("probes fail after %v", drawn)
+	if slices.ContainsFunc(placement, func(node string) bool { return losesQuorum(placement, []string{node}) }) {
+		return max(drawn, successorExistsWithin)
+	}
+	return drawn
 }
 
 func (d *day) drawSetup(protection string) setup {

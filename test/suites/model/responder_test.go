@@ -1,18 +1,21 @@
 package model
 
 import (
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
 // This file has the user on call, who knows only what status prints.
@@ -226,6 +229,20 @@ var userRepairs = []struct {
 	}},
 }
 
+// deleteAttachments follows the last way out, for a machine that is off and whose Node is gone. It reports whether it could.
+func (n *night) deleteAttachments(o status.Outage) bool {
+	if n.machine(o.Node).on || !strings.Contains(o.Remedy, "make sure that the machine is off, and delete the VolumeAttachments that name the node") {
+		return false
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(n.attachments)) {
+		if attachment := n.attachments[name]; attachment.Spec.NodeName == o.Node {
+			fakeapi.Delete[storagev1.VolumeAttachment](n.api, "", attachment.Name)
+		}
+	}
+	return true
+}
+
 var lastResort = regexp.MustCompile(`; if (it does|they do) not recover, [^;]*`)
 
 // repair mends what the remedy names, on the nodes that it names or else on that of the outage.
@@ -253,7 +270,7 @@ func (n *night) repair(o status.Outage) {
 			}
 		}
 	}
-	if !understood {
+	if !understood && !n.deleteAttachments(o) {
 		n.fail("there is no command, and the remedy names nothing to repair: %s", describeOutages(o))
 	}
 }

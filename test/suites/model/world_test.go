@@ -183,6 +183,8 @@ type world struct {
 	stalled, detachStalled bool
 	// brokenAt is when a volume was last broken on a node, by node and volume.
 	brokenAt map[[2]string]time.Time
+	// detachBeganAt is when the VolumeAttachment was deleted that the attacher has last detached.
+	detachBeganAt map[publication]time.Time
 	// resumedAt is when stalled last ended.
 	resumedAt time.Time
 	// evictor is the client of taint eviction, and collector that of the garbage collector.
@@ -269,7 +271,7 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 			nodes: map[string]*v1.Node{}, pods: map[string]*v1.Pod{}, attachments: map[string]*storagev1.VolumeAttachment{},
 			attaching: sets.New[types.UID](), evicting: sets.New[types.UID](), forced: sets.New[types.UID](), servedAt: map[member]time.Time{},
 			unwantedSince: map[types.UID]time.Time{}, unwanted: map[string]bool{}, ownFaults: map[string]ownFault{},
-			slowMounts: map[string]slowMount{}, toleratedAt: map[types.UID]time.Time{}, brokenAt: map[[2]string]time.Time{}, workloadNamespace: namespace,
+			slowMounts: map[string]slowMount{}, toleratedAt: map[types.UID]time.Time{}, brokenAt: map[[2]string]time.Time{}, detachBeganAt: map[publication]time.Time{}, workloadNamespace: namespace,
 			unconfirmedOffs: map[string]offState{}, deniedEvictions: sets.New[types.UID](), keepable: sets.New[types.UID](),
 			fragileWorkloads: newFragileWorkloads(),
 		}
