@@ -39,7 +39,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
-	powerFiles := powercmd.Files{Check: powerfence.CheckFileForImage, NeedsLargerImage: powerfence.NeedsLargerImage}
+	powerFiles := powercmd.Files{Read: powerfence.ReadFileForImage, NeedsLargerImage: powerfence.NeedsLargerImage}
 	root.AddCommand(statuscmd.New(), fencetest.NewCommand(), powercmd.New(powerFiles), confirmoff.NewCommand(), drill.New())
 	root.AddCommand(initcmd.New(), powercmd.NewCheck(powerFiles), inject.New(app.CheckArgs), chartcmd.New(), &cobra.Command{
 		Use: "version", Short: "Print the plugin's version", Args: cobra.NoArgs,

@@ -47,14 +47,16 @@ func CheckFile(path string) error {
 	return err
 }
 
-// CheckFileForImage is CheckFile for a machine without the agents. It assumes that each fence_* agent, and each
-// program with an absolute path, is installed where the file will be used.
-func CheckFileForImage(path string) error {
+// ReadFileForImage is CheckFile for a machine without the agents, and returns what it has checked, since the path may be a
+// pipe. It assumes that each fence_* agent, and each program with an absolute path, is installed where the file will be used.
+func ReadFileForImage(path string) ([]byte, error) {
 	content, err := readContent(path)
-	if err == nil {
-		_, err = (&file{forImage: true}).parse(content)
+	if err != nil {
+		return nil, err
 	}
-	return err
+
+	_, err = (&file{forImage: true}).parse(content)
+	return content, err
 }
 
 // NeedsLargerImage reports whether a valid file names an agent that is not built in.

@@ -52,7 +52,7 @@ func TestOutletsAreAddedToAnInstallationWithoutNewValues(t *testing.T) {
 		t.Errorf("init has written %v", files)
 	}
 
-	if powerfence.CheckFileForImage("ha/power.yaml") == nil {
+	if _, err := powerfence.ReadFileForImage("ha/power.yaml"); err == nil {
 		t.Error("the file is accepted with its blanks")
 	}
 	filled := strings.NewReplacer("agent: ''", "agent: fence_netio", "''", "x").Replace(contentOf(t, "ha/power.yaml"))
@@ -60,8 +60,9 @@ func TestOutletsAreAddedToAnInstallationWithoutNewValues(t *testing.T) {
 		filled = strings.Replace(filled, "plug: x", "plug: "+plug, 1)
 	}
 	must(t, os.WriteFile("ha/power.yaml", []byte(filled), 0o600))
-	must(t, powerfence.CheckFileForImage("ha/power.yaml"))
-	if strings.Count(filled, "outlet: true") != 3 || !powerfence.NeedsLargerImage([]byte(filled)) {
+	content, err := powerfence.ReadFileForImage("ha/power.yaml")
+	must(t, err)
+	if strings.Count(filled, "outlet: true") != 3 || !powerfence.NeedsLargerImage(content) {
 		t.Errorf("want three outlets that need the larger image:\n%s", filled)
 	}
 }

@@ -55,12 +55,9 @@ func newApply(files Files) *cobra.Command {
 
 // apply stores the files, of which the first is the power file.
 func apply(ctx context.Context, connection *statuscmd.Connection, files Files, paths []string) (status.Next, error) {
-	if err := files.Check(paths[0]); err != nil {
-		return status.Next{}, fmt.Errorf("%s: %w; nothing was stored", paths[0], err)
-	}
-	data, err := readFiles(paths)
+	data, err := readFiles(files, paths)
 	if err != nil {
-		return status.Next{}, err
+		return status.Next{}, fmt.Errorf("%w; nothing was stored", err)
 	}
 
 	client, _, err := connection.Open(ctx)
@@ -139,13 +136,16 @@ func (t target) largerImage() (build, value string) {
 	return build, "cluster.power.image.repository=" + repository
 }
 
-func readFiles(paths []string) (map[string][]byte, error) {
-	data := map[string][]byte{}
-	for i, path := range paths {
+// readFiles returns the data of the Secret. It reads each path once, because that may be a pipe from a program that decrypts.
+func readFiles(files Files, paths []string) (map[string][]byte, error) {
+	powerFile, err := files.Read(paths[0])
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", paths[0], err)
+	}
+
+	data := map[string][]byte{fileKey: powerFile}
+	for _, path := range paths[1:] {
 		key := filepath.Base(path)
-		if i == 0 {
-			key = fileKey
-		}
 		if data[key] != nil {
 			return nil, errors.New("two of the files would be stored as " + key)
 		}

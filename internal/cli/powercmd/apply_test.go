@@ -1,6 +1,8 @@
 package powercmd
 
 import (
+	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -53,5 +55,20 @@ func TestFileWithWhichNoPodCouldStartIsNotStored(t *testing.T) {
 		if stored := string(fakeapi.Get[v1.Secret](api, "ns", "power").Data[fileKey]); stored != c.want || (err != nil) != (stored == c.present) {
 			t.Errorf("with %s, the Secret has %q, want %q: %v", c.image, stored, c.want, err)
 		}
+	}
+}
+
+func TestPowerFileFromAPipeIsStoredWhole(t *testing.T) {
+	out, in, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = out.Close() }()
+	_, _ = in.WriteString("devices") // the comparison would fail
+	_ = in.Close()
+
+	data, err := readFiles(Files{Read: os.ReadFile}, []string{fmt.Sprint("/dev/fd/", out.Fd())})
+	if string(data[fileKey]) != "devices" {
+		t.Errorf("the Secret gets %q: %v", data, err)
 	}
 }

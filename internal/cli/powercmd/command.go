@@ -27,8 +27,8 @@ const (
 
 // Files reads power files.
 type Files struct {
-	// Check returns why ha-sidecar would refuse a file.
-	Check func(path string) error
+	// Read returns a file's content, or why ha-sidecar would refuse it.
+	Read func(path string) ([]byte, error)
 	// NeedsLargerImage reports whether a file names an agent that is not built in.
 	NeedsLargerImage func(content []byte) bool
 }
@@ -52,7 +52,7 @@ func NewCheck(files Files) *cobra.Command {
 		Short: "Check a power file, without contacting a cluster or a device",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := files.Check(args[0]); err != nil {
+			if _, err := files.Read(args[0]); err != nil {
 				return statuscmd.WithCode(exitFailed, err)
 			}
 			_, err := io.WriteString(cmd.OutOrStdout(), "The power file is valid. No address or password was tried.\nIf it names a fence_* agent or a script, ha-sidecar's container must have that program.\n")

@@ -29,6 +29,7 @@ var (
 		"pkg/failover.(*Controller).IsParked":         oneLimit,
 		"pkg/failover.Memory.Breakers":                oneLimit,
 		"pkg/powerfence.Config.HasFailedEarlier":      oneLimit,
+		"pkg/powerfence.CheckFileForImage":            "ReadFileForImage also returns the content, which a pipe gives only once; the library's page never had this package",
 		"pkg/powerfence.Config.PodName":               "the plugin runs the power test, so no remedy names a pod; the library's page never had this package",
 		"pkg/powerfence.Config.IsParked":              oneLimit,
 		"pkg/status.MoveLosesWrites":                  "the power fence now spares such a machine, so the warning is gone; the library's page never had this package",
