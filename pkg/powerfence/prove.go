@@ -38,6 +38,8 @@ type Proof struct {
 	Out io.Writer
 	// Reboot switches the machine off and on even if its agent names it.
 	Reboot bool
+	// DryRun only checks that the machine may be switched off once its node is drained.
+	DryRun bool
 }
 
 // callAgent runs an agent without being the leader, as a test does.
@@ -48,6 +50,9 @@ func (p Proof) Run(ctx context.Context) error {
 	f, err := readFile(p.File)
 	if err != nil {
 		return err
+	}
+	if p.DryRun {
+		return p.dryRun(ctx, f)
 	}
 	if err := p.finishInterrupted(ctx, f); err != nil {
 		return err

@@ -20,28 +20,35 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
-// checkNode requires a node that may be switched off, and that has nothing to lose.
-func (p Proof) checkNode(ctx context.Context, f *file, node *v1.Node) error {
-	list, err := p.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+func (p Proof) dryRun(ctx context.Context, f *file) error {
+	node, err := readNode(ctx, p.Client, p.Node)
 	if err != nil {
-		return fmt.Errorf("listing the nodes: %w", err)
+		return err
 	}
-	nodes := pointersTo(list.Items)
+	pods, err := p.listPodsOf(ctx, node.Node)
+	if err != nil {
+		return err
+	}
 
+	if err := p.checkMayStop(ctx, f, node.Node, pods); err != nil {
+		return err
+	}
+	p.printf("Node %s may be tested once it is drained", p.Node)
+	return nil
+}
+
+// checkNode requires a drained node that may be switched off.
+func (p Proof) checkNode(ctx context.Context, f *file, node *v1.Node) error {
 	pods, err := p.listPodsOf(ctx, node)
 	if err != nil {
 		return err
 	}
-	harm, err := p.findHarm(ctx, f, node, nodes, pods)
-	if err != nil {
+	if err := p.checkMayStop(ctx, f, node, pods); err != nil {
 		return err
 	}
 
 	drain := "drain it first: kubectl drain --ignore-daemonsets " + node.Name
-	obstacle := cmp.Or(f.findDeviceObstacle(node, f.findSharers(nodes)), harm)
 	switch {
-	case obstacle != "":
-		return fmt.Errorf("node %s is not switched off: %s", node.Name, obstacle)
 	case node.Name == p.OwnNode:
 		return fmt.Errorf("this pod runs on node %s, and could not switch it on again: use another", node.Name)
 	case !node.Spec.Unschedulable:
@@ -49,15 +56,35 @@ func (p Proof) checkNode(ctx context.Context, f *file, node *v1.Node) error {
 	}
 
 	for _, pod := range pods {
-		if wouldLoseData(f, node, pod) {
-			return fmt.Errorf("node %s is not switched off: stopping it erases its local disks, and pod %s has opted out; test another node, or set localDisks in its entry", node.Name, move.PodName(pod))
-		}
-
 		reason := move.CheckOwner(pod).Reason
 		staysInDrain := reason == move.DaemonSet || reason == move.Mirror
 		runsHere := pod.Spec.NodeName == node.Name && !kube.Finished(pod)
 		if runsHere && !staysInDrain {
 			return fmt.Errorf("node %s still has pod %s: %s", node.Name, move.PodName(pod), drain)
+		}
+	}
+	return nil
+}
+
+// checkMayStop requires a machine that has a device, and nothing to lose. pods are from listPodsOf.
+func (p Proof) checkMayStop(ctx context.Context, f *file, node *v1.Node, pods []*v1.Pod) error {
+	list, err := p.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("listing the nodes: %w", err)
+	}
+	nodes := pointersTo(list.Items)
+
+	harm, err := p.findHarm(ctx, f, node, nodes, pods)
+	if err != nil {
+		return err
+	}
+	if obstacle := cmp.Or(f.findDeviceObstacle(node, f.findSharers(nodes)), harm); obstacle != "" {
+		return fmt.Errorf("node %s is not switched off: %s", node.Name, obstacle)
+	}
+
+	for _, pod := range pods {
+		if wouldLoseData(f, node, pod) {
+			return fmt.Errorf("node %s is not switched off: stopping it erases its local disks, and pod %s has opted out; test another node, or set localDisks in its entry", node.Name, move.PodName(pod))
 		}
 	}
 	return nil

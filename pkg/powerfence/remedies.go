@@ -12,7 +12,7 @@ const (
 func testCommand(node string) string { return "run `kubectl ha-sidecar power test " + node + "`" }
 
 func howToProve(node string) string {
-	return "a built-in agent usually proves its entry once the device answers; otherwise " + testCommand(node) + ", which drains and reboots the node"
+	return testCommand(node) + ", which drains and reboots the node; a built-in agent, whose name has no fence_, usually needs only a device that answers"
 }
 
 func howToCorrect(node string) string { return correctEntry + "; then " + testCommand(node) }

@@ -166,12 +166,12 @@ func (t trust) findUnverified(nodes []*v1.Node, isSpared func(*v1.Node) bool) (n
 	return names
 }
 
-// NeedRebootTest returns the nodes whose entries only a reboot can prove, sorted by name.
+// NeedRebootTest returns the working nodes whose entries only a reboot can prove, sorted by name.
 func (c *Controller) NeedRebootTest() []string {
 	t := c.trust()
 	nodes := c.listNodes()
 	findHarm := c.harmFinder(t.file, nodes)
-	isSpared := func(node *v1.Node) bool { return recordOf(node).Destroyed || findHarm(node) != "" }
+	isSpared := func(node *v1.Node) bool { return !c.isUp(node) || recordOf(node).Destroyed || findHarm(node) != "" }
 
 	// A built-in agent that has not answered yet may still prove its entry without a reboot.
 	needsReboot := func(m method) bool {

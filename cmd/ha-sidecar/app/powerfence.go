@@ -78,7 +78,7 @@ func (p planner) HasPodsToMove(node string) bool { return p.built.decider.HasPod
 
 func newPowerCommand() *cobra.Command {
 	var file, kubeconfig, namespace string
-	var reboot, forPlugin bool
+	var reboot, dryRun, forPlugin bool
 	test := &cobra.Command{
 		Use:   "test NODE",
 		Short: "Prove that the power devices of a node are its own",
@@ -86,7 +86,7 @@ func newPowerCommand() *cobra.Command {
 			"With each device that this does not prove, it switches the cordoned and drained node off, checks that the\n" +
 			"node stops renewing its Lease, switches it on, and waits for a new boot. Run it where the agents are installed.\n" +
 			"The result is stored, and ha-sidecar cluster never uses an entry that has failed.\n" +
-			"If such an entry is wrong, this switches off another machine for about a minute.",
+			"If such an entry is wrong, this switches off another machine for some minutes.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 || file == "" {
 				return &UsageError{errors.New("give the name of one node, and --power-config")}
@@ -119,13 +119,14 @@ func newPowerCommand() *cobra.Command {
 			}
 
 			node := strings.TrimPrefix(strings.ToLower(args[0]), "node/")
-			return powerfence.Proof{File: file, Node: node, Namespace: namespace, OwnNode: os.Getenv(envNodeName), Client: clients.Work, Out: cmd.OutOrStdout(), Reboot: reboot}.Run(ctx)
+			return powerfence.Proof{File: file, Node: node, Namespace: namespace, OwnNode: os.Getenv(envNodeName), Client: clients.Work, Out: cmd.OutOrStdout(), Reboot: reboot, DryRun: dryRun}.Run(ctx)
 		},
 	}
 	test.Flags().StringVar(&file, "power-config", "", "file with the nodes' power devices")
 	test.Flags().StringVar(&kubeconfig, "kubeconfig", os.Getenv("KUBECONFIG"), "path of a kubeconfig; empty: the Pod's ServiceAccount")
 	test.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of ha-sidecar cluster, which gets the result; empty: the Pod's, or that of its Lease")
 	test.Flags().BoolVar(&reboot, "reboot", false, "switch the drained node off and on even if its agent names its machine")
+	test.Flags().BoolVar(&dryRun, "dry-run", false, "only check that the machine may be switched off once its node is drained")
 	test.Flags().BoolVar(&forPlugin, "stdin", false, "take Ctrl-C from the standard input, as the kubectl plugin sends it")
 	test.Flags().Lookup("stdin").Hidden = true
 

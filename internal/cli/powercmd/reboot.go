@@ -24,14 +24,44 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
-// bootTimeout is the test's own limit for a boot, and the time that the machine is off.
-const bootTimeout = 25 * time.Minute
+const (
+	// bootTimeout is the test's own limit for a boot, and the time that the machine is off.
+	bootTimeout = 25 * time.Minute
+	// notReadyWithin is how long Kubernetes may take to notice a machine that is off, even if its controllers ran there.
+	notReadyWithin = 2 * time.Minute
+	// standbyTimeout is how long the successor of an evicted standby may take to become ready.
+	standbyTimeout = 30 * time.Second
+)
+
+// errNotRebooted means that the end of a test was not seen, and that its node has never stopped.
+var errNotRebooted = errors.New("it has not stopped")
 
 // rebooter runs the test of one node in a pod of ha-sidecar.
 type rebooter struct {
 	statuscmd.Progress
 	connection *statuscmd.Connection
 	client     kubernetes.Interface
+}
+
+// check runs the test's own checks in a pod, so that no node is drained for a test that is then refused.
+func (r rebooter) check(ctx context.Context, node string) error {
+	installed, err := r.connection.Find(ctx, "")
+	if err != nil {
+		return err
+	}
+	command, err := testCommand(installed.Container, node, "--dry-run")
+	if err != nil {
+		return err
+	}
+	return r.connection.Exec(ctx, &installed.Pod, installed.Container.Name, command, strings.NewReader(""), io.Discard)
+}
+
+func testCommand(container v1.Container, node, flag string) ([]string, error) {
+	i := slices.IndexFunc(container.Args, func(arg string) bool { return strings.HasPrefix(arg, "--power-config=") })
+	if i < 0 {
+		return nil, errors.New("the container has no argument --power-config=FILE")
+	}
+	return []string{"/ha-sidecar", "power", "test", node, "--reboot", flag, container.Args[i]}, nil
 }
 
 // reboot returns once the node works again after its test.
@@ -61,9 +91,7 @@ func (r rebooter) reboot(ctx context.Context, name string) error {
 		return fmt.Errorf("starting the test in pod %s: %w", installed.Pod.Name, err)
 	}
 
-	patient := r.Progress
-	patient.Timeout = bootTimeout
-	if err := patient.Await(ctx, "node "+name+" to boot", func() error { return r.checkRebooted(ctx, before) }); err != nil {
+	if err := r.awaitBoot(ctx, before); err != nil {
 		return err
 	}
 
@@ -73,6 +101,7 @@ func (r rebooter) reboot(ctx context.Context, name string) error {
 
 // awaitHost returns a pod of ha-sidecar on another node. The drain may just have evicted the leader.
 func (r rebooter) awaitHost(ctx context.Context, node string) (installed statuscmd.Installation, err error) {
+	began := time.Now()
 	err = r.Await(ctx, "a pod of ha-sidecar on another node", func() (err error) {
 		if installed, err = r.connection.Find(ctx, ""); err != nil {
 			return err
@@ -85,7 +114,12 @@ func (r rebooter) awaitHost(ctx context.Context, node string) (installed statusc
 		if err != nil {
 			return err
 		}
-		installed.Pod, err = chooseHost(replicas.Items, installed.Pod.Name, node)
+
+		leader := installed.Pod.Name
+		installed.Pod, err = chooseHost(replicas.Items, leader, node)
+		if err == nil && installed.Pod.Name == leader && time.Since(began) < standbyTimeout {
+			return errors.New("only the leader is ready")
+		}
 		return err
 	})
 	return installed, err
@@ -108,11 +142,10 @@ var errDisconnected = errors.New("the connection has ended")
 
 // exec shows the lines of the test. When ctx ends it asks the test to stop, and waits until the machine is on again.
 func (r rebooter) exec(ctx context.Context, installed statuscmd.Installation, node string) error {
-	i := slices.IndexFunc(installed.Container.Args, func(arg string) bool { return strings.HasPrefix(arg, "--power-config=") })
-	if i < 0 {
-		return errors.New("the container has no argument --power-config=FILE")
+	command, err := testCommand(installed.Container, node, "--stdin")
+	if err != nil {
+		return err
 	}
-	command := []string{"/ha-sidecar", "power", "test", node, "--reboot", "--stdin", installed.Container.Args[i]}
 
 	in, keys := io.Pipe()
 	defer func() { _ = keys.Close() }()
@@ -125,7 +158,7 @@ func (r rebooter) exec(ctx context.Context, installed statuscmd.Installation, no
 	hasBegun := make(chan bool)
 	go func() { hasBegun <- r.show(lines) }()
 
-	err := r.connection.Exec(context.WithoutCancel(ctx), &installed.Pod, installed.Container.Name, command, in, out)
+	err = r.connection.Exec(context.WithoutCancel(ctx), &installed.Pod, installed.Container.Name, command, in, out)
 	_ = out.Close() // a pipe's Close does not fail
 	if <-hasBegun && err != nil && !errors.As(err, new(exec.ExitError)) {
 		return errDisconnected
@@ -141,25 +174,39 @@ func (r rebooter) show(in io.Reader) (hasLines bool) {
 	return hasLines
 }
 
-func (r rebooter) checkRebooted(ctx context.Context, before *v1.Node) error {
-	node, err := r.client.CoreV1().Nodes().Get(ctx, before.Name, metav1.GetOptions{})
-	switch {
-	case err != nil:
-		// An API server that has just started denies every request, which must not end the wait.
-		return errors.New(err.Error())
-	case node.Status.NodeInfo.BootID == before.Status.NodeInfo.BootID:
+// awaitBoot waits until a node is Ready with a new boot ID. It gives up early on one that stays Ready with the old one,
+// as it does if a wrong entry has switched off another machine.
+func (r rebooter) awaitBoot(ctx context.Context, before *v1.Node) error {
+	patient := r.Progress
+	patient.Timeout = bootTimeout
+	began, hasStopped := time.Now(), false
+
+	return patient.Await(ctx, "node "+before.Name+" to boot", func() error {
+		node, err := r.client.CoreV1().Nodes().Get(ctx, before.Name, metav1.GetOptions{})
+		if err != nil {
+			// An API server that has just started denies every request, which must not end the wait.
+			return errors.New(err.Error())
+		}
+
+		isReady := nodestate.Reported(node).Ready()
+		hasStopped = hasStopped || !isReady
+		switch {
+		case !isReady:
+			return errors.New("it is not Ready")
+		case node.Status.NodeInfo.BootID != before.Status.NodeInfo.BootID:
+			return nil
+		case !hasStopped && time.Since(began) > notReadyWithin:
+			return statuscmd.Permanent(errNotRebooted)
+		}
 		return errors.New("it has not reported a new boot")
-	case !nodestate.Reported(node).Ready():
-		return errors.New("it is not Ready")
-	}
-	return nil
+	})
 }
 
 // checkPods fails while a pod is not ready that was ready before the test.
 func (r rebooter) checkPods(ctx context.Context, node string, unreadyBefore sets.Set[string]) error {
 	unready, err := r.unreadyPods(ctx, node)
 	if err != nil {
-		return errors.New(err.Error()) // as in checkRebooted
+		return errors.New(err.Error()) // as in awaitBoot
 	}
 
 	if names := sets.List(unready.Difference(unreadyBefore)); len(names) > 0 {

@@ -15,6 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/drain"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -22,7 +23,7 @@ const testHelp = `test proves that the entries of the power file switch the righ
 one node after another: it drains the node, switches its machine off and on, and uncordons the node.
 Without NODE, it tests the nodes that need it. It stops at the first one that does not pass.
 
-With a wrong entry, another machine is off for about a minute. Ctrl-C switches the machine on again.
+With a wrong entry, another machine is off for some minutes. Ctrl-C switches the machine on again.
 
 Exit codes:
   0  passed
@@ -42,6 +43,8 @@ type tester struct {
 	confirm func(context.Context) error
 	// askLeader returns the report of ha-sidecar cluster.
 	askLeader func(context.Context) (status.Instance, error)
+	// check fails if the test would refuse a node even after its drain.
+	check func(ctx context.Context, node string) error
 	// reboot tests a node that is drained.
 	reboot  func(ctx context.Context, node string) error
 	drainer drain.Drainer
@@ -84,10 +87,11 @@ func newTest() *cobra.Command {
 }
 
 func newTester(progress statuscmd.Progress, connection *statuscmd.Connection, client kubernetes.Interface) *tester {
+	r := rebooter{progress, connection, client}
 	return &tester{
 		Progress: progress, drainer: drain.Drainer{Client: client, Progress: progress},
 		askLeader: func(ctx context.Context) (status.Instance, error) { return askLeader(ctx, connection) },
-		reboot:    rebooter{progress, connection, client}.reboot,
+		check:     r.check, reboot: r.reboot,
 	}
 }
 
@@ -118,6 +122,12 @@ func (t *tester) run(ctx context.Context, named []string) error {
 		t.Say("No node needs a reboot test. To test one again, or one that has failed, name it.")
 		return nil
 	}
+
+	// One wrong entry makes another likely, as with swapped cords. Only a test that is repeated can clear it.
+	triesNewEntry := slices.ContainsFunc(nodes, func(node string) bool { return slices.Contains(in.NeedRebootTest, node) })
+	if err := findWrongEntry(in); err != nil && triesNewEntry {
+		return fmt.Errorf("no further entry is tested while one is known to be wrong: %w", err)
+	}
 	if err := t.ask(ctx, nodes); err != nil {
 		return err
 	}
@@ -129,7 +139,7 @@ func (t *tester) run(ctx context.Context, named []string) error {
 		}
 
 		if err := t.drainer.While(ctx, node, func() error { return t.reboot(ctx, node) }); err != nil {
-			return fmt.Errorf("testing node %s: %w", node, err)
+			return errors.Join(fmt.Errorf("testing node %s: %w", node, err), t.findUnseenVerdict(ctx, err))
 		}
 		if in, err = t.awaitResult(ctx, node); err != nil {
 			return err
@@ -139,14 +149,35 @@ func (t *tester) run(ctx context.Context, named []string) error {
 	return nil
 }
 
-// ask fails, before any node is touched, if one of them cannot be drained.
+// findUnseenVerdict returns the failure that the leader knows, if the end of a test was not seen.
+func (t *tester) findUnseenVerdict(ctx context.Context, end error) error {
+	if !errors.Is(end, errNotRebooted) {
+		return nil
+	}
+
+	in, err := t.askLeader(ctx)
+	if err != nil {
+		return err
+	}
+	return findWrongEntry(in)
+}
+
+// ask fails, before any node is touched, if one of them cannot be drained or switched off.
 func (t *tester) ask(ctx context.Context, nodes []string) error {
 	t.Say("The test drains and reboots these nodes, one after another: %s.", text.Names(nodes))
-	t.Say("With a wrong entry in the power file, another machine is off for about a minute.")
+	t.Say("With a wrong entry in the power file, another machine is off for some minutes.")
 	for _, node := range nodes {
-		if _, err := t.drainer.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{}); err != nil {
+		found, err := t.drainer.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
+		if err != nil {
 			return fmt.Errorf("reading node %s: %w", node, err)
 		}
+		if !nodestate.Reported(found).Ready() {
+			return fmt.Errorf("node %s is not Ready, so its stopping would prove nothing", node)
+		}
+		if err := t.check(ctx, node); err != nil {
+			return err
+		}
+
 		pods, err := t.drainer.Pods(ctx, node)
 		if err != nil {
 			return err
@@ -173,10 +204,20 @@ func (t *tester) awaitResult(ctx context.Context, node string) (in status.Instan
 	return in, err
 }
 
+func findWrongEntry(in status.Instance) error {
+	isWrong := func(p status.Problem) bool {
+		return p.Code == status.PowerTestFailed || p.Code == status.PowerWrongMachine
+	}
+	if i := slices.IndexFunc(in.Problems, isWrong); i >= 0 {
+		return errors.New(in.Problems[i].Message + "; " + in.Problems[i].Remedy)
+	}
+	return nil
+}
+
 func checkProven(in status.Instance, node string) error {
 	// The next test could switch off a machine that this one has shown to be wrongly named.
-	if i := slices.IndexFunc(in.Problems, func(p status.Problem) bool { return p.Code == status.PowerTestFailed }); i >= 0 {
-		return errors.New(in.Problems[i].Message + "; " + in.Problems[i].Remedy)
+	if err := findWrongEntry(in); err != nil {
+		return err
 	}
 	if slices.Contains(in.NeedRebootTest, node) {
 		return errors.New("node " + node + " is not proven; if this lasts, repeat its test")

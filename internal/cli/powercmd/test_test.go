@@ -38,21 +38,34 @@ func TestNodesAreRebootedOneAfterAnotherUntilOneDoesNotPass(t *testing.T) {
 		named, want []string
 		result      result
 		refuses     bool
-		err         string
+		// problem is what the leader reports from the start.
+		problem string
+		err     string
 	}{
-		"all that need it":        {want: []string{"n1", "n2"}, result: passes},
-		"a named node":            {named: []string{"n3"}, want: []string{"n3"}, result: passes},
-		"one entry for all":       {want: []string{"n1"}, result: provesAll},
-		"the test fails":          {want: []string{"n1"}, result: func(*status.Instance, string) error { return errors.New("wrong") }, err: "wrong"},
-		"its failure is not seen": {want: []string{"n1"}, result: failsUnseen, err: "another machine"},
-		"it has no result":        {want: []string{"n1"}, result: func(*status.Instance, string) error { return nil }, err: "not proven"},
-		"the user says no":        {refuses: true, err: "not yes"},
-		"a node does not exist":   {named: []string{"n1", "n9"}, err: "n9"},
+		"all that need it":               {want: []string{"n1", "n2"}, result: passes},
+		"a named node":                   {named: []string{"n3"}, want: []string{"n3"}, result: passes},
+		"one entry for all":              {want: []string{"n1"}, result: provesAll},
+		"the test fails":                 {want: []string{"n1"}, result: func(*status.Instance, string) error { return errors.New("wrong") }, err: "wrong"},
+		"its failure is not seen":        {want: []string{"n1"}, result: failsUnseen, err: "another machine"},
+		"it has no result":               {want: []string{"n1"}, result: func(*status.Instance, string) error { return nil }, err: "not proven"},
+		"the user says no":               {refuses: true, err: "not yes"},
+		"a node is not Ready":            {named: []string{"n1", "dead"}, err: "not Ready"},
+		"a node may not be switched off": {named: []string{"n1", "etcd"}, err: "needs it"},
+		"an entry has failed before":     {problem: status.PowerTestFailed, err: "known to be wrong"},
+		"an entry names another machine": {named: []string{"n2"}, problem: status.PowerWrongMachine, err: "known to be wrong"},
+		"the entry that has failed is repeated": {named: []string{"n3"}, want: []string{"n3"}, problem: status.PowerTestFailed, result: func(in *status.Instance, _ string) error {
+			in.Problems = nil
+			return nil
+		}},
+		"the wrong machine had the connection": {want: []string{"n1"}, err: "another machine", result: func(in *status.Instance, node string) error {
+			return errors.Join(failsUnseen(in, node), errNotRebooted)
+		}},
+		"a node does not exist": {named: []string{"n1", "n9"}, err: "n9"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			api := fakeapi.New()
-			for _, node := range []string{"n1", "n2", "n3"} {
-				api.Add(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}})
+			api := fakeapi.New(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "dead"}})
+			for _, node := range []string{"n1", "n2", "n3", "etcd"} {
+				api.Add(readyNode(node))
 			}
 			cordoned := func() (names []string) {
 				for _, node := range fakeapi.List[v1.Node](api) {
@@ -63,13 +76,16 @@ func TestNodesAreRebootedOneAfterAnotherUntilOneDoesNotPass(t *testing.T) {
 				return names
 			}
 
-			in := status.Instance{Fence: "power", NeedRebootTest: []string{"n1", "n2"}}
+			in := status.Instance{Fence: "power", NeedRebootTest: []string{"n1", "n2"}, Problems: []status.Problem{{Code: c.problem}}}
 			progress := statuscmd.Progress{Out: io.Discard, Timeout: time.Minute}
 			var rebooted []string
 			err := (&tester{
 				Progress: progress, drainer: drain.Drainer{Client: api, Progress: progress},
 				askLeader: func(context.Context) (status.Instance, error) { return in, nil },
 				confirm:   func(context.Context) error { return map[bool]error{true: errors.New("not yes")}[c.refuses] },
+				check: func(_ context.Context, node string) error {
+					return map[string]error{"etcd": errors.New("etcd needs it")}[node]
+				},
 				reboot: func(_ context.Context, node string) error {
 					if !slices.Equal(cordoned(), []string{node}) {
 						t.Errorf("%s: %s is rebooted while %v are cordoned", name, node, cordoned())
@@ -81,6 +97,29 @@ func TestNodesAreRebootedOneAfterAnotherUntilOneDoesNotPass(t *testing.T) {
 
 			if !slices.Equal(rebooted, c.want) || len(cordoned()) > 0 || (err == nil) != (c.err == "") || !strings.Contains(fmt.Sprint(err), c.err) {
 				t.Errorf("%s: rebooted %v, left %v cordoned, and returned %v", name, rebooted, cordoned(), err)
+			}
+		})
+	}
+}
+
+func readyNode(name string) *v1.Node {
+	return &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Status: v1.NodeStatus{Conditions: []v1.NodeCondition{{Type: v1.NodeReady, Status: v1.ConditionTrue}}}}
+}
+
+func TestWaitForABootEndsEarlyOnlyIfTheNodeNeverStops(t *testing.T) {
+	for name, c := range map[string]struct {
+		node *v1.Node
+		want time.Duration
+	}{
+		"it stays Ready": {readyNode("a"), notReadyWithin},
+		"it is off":      {&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "a"}}, bootTimeout},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			err := rebooter{Progress: statuscmd.Progress{Out: io.Discard}, client: fakeapi.New(c.node)}.awaitBoot(t.Context(), c.node)
+
+			if took := time.Since(began).Truncate(time.Minute); took != c.want || errors.Is(err, errNotRebooted) != (took == notReadyWithin) {
+				t.Errorf("%s: the wait has ended after %v with %v", name, took, err)
 			}
 		})
 	}

@@ -87,6 +87,18 @@ func TestProof(t *testing.T) {
 	}
 }
 
+func TestDryRunOfAProofNeedsNoDrainAndSwitchesNothing(t *testing.T) {
+	isControlPlane := func(n *v1.Node) { n.Labels = map[string]string{"node-role.kubernetes.io/control-plane": ""} }
+	play(t, setup{idle: true, prepare: func(w *world) { w.editNode("n3", isControlPlane) }}, func(w *world) {
+		for node, isRefused := range map[string]bool{"n3": true, "n4": false} {
+			if out, err := w.command(0, "power", "test", node, "--dry-run", "--power-config="+w.path); (err != nil) != isRefused {
+				t.Errorf("the dry run for %s has returned %v, after\n%s", node, err, out)
+			}
+		}
+		w.wantSwitched()
+	})
+}
+
 func TestProofSparesTheDataOfAPodThatTheDrainHasEvicted(t *testing.T) {
 	const node = "n4"
 	excludeNode := func(pod *v1.Pod) {

@@ -2,6 +2,7 @@ package model
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -159,6 +160,9 @@ func TestRemedyForAnUntestedPowerEntryIsItsTestWithRealNames(t *testing.T) {
 		w.run(2 * time.Minute)
 		if o := w.outageOf("db-1"); o.Reason != "NoPowerFence" || strings.Contains(o.Remedy, "power test") {
 			t.Errorf("a node that has failed cannot be tested, but the outage is %+v", o)
+		}
+		if nodes := w.status().Instance.NeedRebootTest; slices.Contains(nodes, "n1") {
+			t.Errorf("status asks for a reboot test of %v", nodes)
 		}
 	})
 }
