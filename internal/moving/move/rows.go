@@ -40,7 +40,7 @@ const (
 const acceptTwoMounts = "annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm"
 
 // DeclareShare prevents UnorderedMounts for a volume that is not known to be a network filesystem.
-const DeclareShare = "if it is one, annotate its claim or StorageClass ha-sidecar.io/network-filesystem=true; or " + acceptTwoMounts
+const DeclareShare = "if the volume is a network filesystem, annotate its claim ha-sidecar.io/network-filesystem=true; or " + acceptTwoMounts
 
 // The texts for a pod whose eviction ha-sidecar prevents, because its successor would be a second writer.
 const (
