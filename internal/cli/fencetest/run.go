@@ -153,7 +153,8 @@ func (r *run) testOnOneNode(ctx context.Context, tests []*test) (code int, _ err
 	}
 	pods, err := drainer.Pods(ctx, node.Name)
 	if err != nil {
-		return exitError, err
+		// Without its name, the next run would leave the cordoned node alone, and drain a second one.
+		return exitError, fmt.Errorf("%w; then repeat this command with --node=%s", err, node.Name)
 	}
 
 	// A user who has drained the node has agreed already.
@@ -194,6 +195,7 @@ func (r *run) announce(tests []*test, node string, pods []v1.Pod) {
 	for _, t := range tests {
 		r.Say("StorageClass %s: the %s fence will be tested with a scratch volume.", t.class.Name, t.kind)
 	}
+	r.Say("A pass declares the fence of a driver that ha-sidecar knows. In the mode enforce, its pods can then be moved.")
 	r.Say("The test drains node %s, which takes a few minutes. If the storage lets writes hang, that node needs a reboot afterwards.", node)
 	r.Say("%s", drain.Describe(node, pods))
 }

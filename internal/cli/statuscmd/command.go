@@ -133,6 +133,9 @@ type subject struct {
 // isEverything reports whether the leaders are asked about the whole cluster.
 func (s subject) isEverything() bool { return s.pod == "" && s.node == "" }
 
+// hasNextStep reports whether the user has named no pod, node or workload.
+func (s subject) hasNextStep() bool { return s.isEverything() && s.workload.name == "" }
+
 func (s subject) query() url.Values {
 	switch {
 	case s.pod != "":
@@ -255,8 +258,8 @@ func (o *options) ask(ctx context.Context, about subject) (status.Status, error)
 
 	// join narrows the reports, so the step comes first.
 	var next status.Next
-	if about.isEverything() && about.workload.name == "" {
-		next = nextStep(join(reports, subject{}))
+	if about.hasNextStep() {
+		next = nextStep(reports)
 	}
 
 	s := join(reports, about)

@@ -19,7 +19,8 @@ const AskAgain = "kubectl ha-sidecar status -A"
 // setup is one installation, with the stateful pods of all namespaces.
 type setup struct {
 	status.Instance
-	pods []status.Pod
+	// pods has what all installations would do together, and ownPods what this one would do.
+	pods, ownPods []status.Pod
 }
 
 // steps are in the order in which a user takes them. Each returns zero if it is done, or does not apply. The first
@@ -38,11 +39,12 @@ var steps = []func(setup) status.Next{
 	setup.prepareAttacher,
 }
 
-// nextStep returns what brings a cluster closer to protecting all pods, or zero. s must be about all namespaces.
-func nextStep(s status.Status) status.Next {
+// nextStep returns what brings a cluster closer to protecting all pods, or zero.
+func nextStep(reports []status.Report) status.Next {
+	s := join(reports, subject{})
 	for _, step := range steps {
-		for _, in := range s.Instances {
-			if next := step(setup{in, s.Pods}); next.Command != "" && !in.LeftToCluster {
+		for _, r := range reports {
+			if next := step(setup{r.Instance, s.Pods, r.Pods}); next.Command != "" && !r.Instance.LeftToCluster {
 				return next
 			}
 		}
@@ -166,6 +168,7 @@ func DeclareByHand(c status.Class) status.Next {
 
 const (
 	fenceTest    = "kubectl ha-sidecar fence test"
+	initPower    = "kubectl ha-sidecar init --agent=outlet -o power --dir=ha"
 	whatTestDoes = " The test drains one node for a few minutes, and asks first."
 )
 
@@ -206,7 +209,11 @@ func (s setup) enforce() status.Next {
 func (s setup) testOtherVolumes() status.Next {
 	for _, c := range s.Classes {
 		if c.NeedsTest() && isFenced(c) && len(s.staying(move.FenceNotTrusted, move.FenceUnproven)) > 0 {
-			return status.Next{Why: "StorageClass " + c.Name + " has volumes of an access mode or a backend for which its fence is untested." + whatTestDoes, Command: fenceTest}
+			why := "StorageClass " + c.Name + " has volumes of an access mode or a backend for which its fence is untested." + whatTestDoes
+			if s.isCluster() && !HasPowerFence(s.Instance) {
+				why += " If it has said NOT TESTED, only the power fence can protect them: run " + initPower + " instead."
+			}
+			return status.Next{Why: why, Command: fenceTest}
 		}
 	}
 	return status.Next{}
@@ -226,7 +233,7 @@ func (s setup) addPowerFence() status.Next {
 		Why: "The storage cannot cut a node off from " + volumes + ", so ha-sidecar has to switch a failed machine off. " +
 			"This writes a file that lists the power devices. For servers it proposes switched outlets, which also answer after a pulled cord; " +
 			"for a BMC or a hypervisor, put redfish, proxmox or vsphere in place of outlet.",
-		Command: "kubectl ha-sidecar init --agent=outlet -o power --dir=ha",
+		Command: initPower,
 	}
 }
 
@@ -244,14 +251,14 @@ func (s setup) testPowerDevices() status.Next {
 }
 
 func (s setup) overrideBudgets() status.Next {
-	i := slices.IndexFunc(s.pods, func(p status.Pod) bool {
+	i := slices.IndexFunc(s.ownPods, func(p status.Pod) bool {
 		return move.Reason(p.LostPath.Reason) == move.DisruptionBudget && !p.LostPath.Protected()
 	})
 	if i < 0 || s.Release.Name == "" {
 		return status.Next{}
 	}
 
-	return s.set("A disruption budget would keep pod "+s.pods[i].Namespace+"/"+s.pods[i].Name+" on a node that has lost its volume. Relax that budget, "+
+	return s.set("A disruption budget would keep pod "+s.ownPods[i].Namespace+"/"+s.ownPods[i].Name+" on a node that has lost its volume. Relax that budget, "+
 		"or let ha-sidecar stop any pod that has lost its volume, whatever its budget says.", "failover.overridePDB=true")
 }
 

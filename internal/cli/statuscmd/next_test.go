@@ -54,7 +54,6 @@ func TestStatusEndsInTheOneNextStep(t *testing.T) {
 	outlets := func(r *status.Report) {
 		r.Instance.Fence, r.Instance.NeedRebootTest = "detach, power", []string{"worker-2"}
 	}
-	const initPower = "kubectl ha-sidecar init --agent=outlet -o power --dir=ha"
 
 	for name, c := range map[string]struct {
 		edits        edits
@@ -103,10 +102,26 @@ func TestStatusEndsInTheOneNextStep(t *testing.T) {
 			edit(&r)
 		}
 
-		if next := nextStep(join([]status.Report{r}, subject{})); next.Command != c.command || !strings.Contains(next.Why, c.why) {
+		if next := nextStep([]status.Report{r}); next.Command != c.command || !strings.Contains(next.Why, c.why) {
 			t.Errorf("%s: got %+v, want %q because of %q", name, next, c.command, c.why)
 		}
 	}
+}
+
+func TestBudgetIsOverriddenInTheReleaseThatEvictsThePod(t *testing.T) {
+	sidecar := finished()
+	sidecar.Instance.Name, sidecar.Instance.Release.Name = "other.example.com", "csi"
+	sidecar.Pods = []status.Pod{aPod("shop/queue-0", "worker-1", blocked(move.DisruptionBudget, ""), fenced)}
+
+	if next := nextStep([]status.Report{finished(), sidecar}); !strings.HasPrefix(next.Command, "helm upgrade csi ") {
+		t.Errorf("got %+v", next)
+	}
+}
+
+func TestStatusSaysWhenNoStepIsLeft(t *testing.T) {
+	newFixture(t).install(finished())
+
+	run(t, "status -A").want(t, 0, "No step is left")
 }
 
 func TestNextStepIsAboutAllNamespaces(t *testing.T) {

@@ -51,7 +51,7 @@ type screen struct {
 // render returns the screen's text. While a pod is down, only a wide screen shows more than the outage.
 func (sc screen) render(s status.Status) string {
 	if len(s.Down) == 0 || sc.wide {
-		return sc.draw(screen.showAll, s) + sc.formatNext(s.Next)
+		return sc.draw(screen.showAll, s) + sc.formatEnd(s)
 	}
 	for sc.causeLines = maxCauseLines; ; sc.causeLines-- {
 		text := sc.draw(screen.showOutages, s)

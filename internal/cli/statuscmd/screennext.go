@@ -38,6 +38,14 @@ func forContext(cmd *cobra.Command, next status.Next) status.Next {
 	return next
 }
 
+// formatEnd ends the status of a whole cluster with its next step, or says that there is none.
+func (sc screen) formatEnd(s status.Status) string {
+	if sc.about.hasNextStep() && s.Next.Command == "" && len(s.Down) == 0 && len(s.Pods) > 0 {
+		return "\nNo step is left.\n"
+	}
+	return sc.formatNext(s.Next)
+}
+
 // formatNext never wraps the command, so that it can be pasted.
 func (p printer) formatNext(next status.Next) string {
 	if next.Command == "" {
