@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
-	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
 func TestUnknownFlag(t *testing.T) {
