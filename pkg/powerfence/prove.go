@@ -11,7 +11,9 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -184,8 +186,7 @@ func (p Proof) proveSilence(ctx context.Context, m method, leaseDuration time.Du
 	p.printf("The device reports off. Watching the Lease for %v", leaseDuration)
 	lastStart := time.Now().Add(controlPlaneRecovers)
 	_, renewed, err := p.watchLease(ctx, leaseDuration)
-	for err != nil && ctx.Err() == nil && time.Now().Before(lastStart) {
-		time.Sleep(tick)
+	for err != nil && time.Now().Before(lastStart) && runner.Sleep(ctx, clock.RealClock{}, tick) {
 		_, renewed, err = p.watchLease(ctx, leaseDuration)
 	}
 

@@ -11,7 +11,9 @@ import (
 	"github.com/spf13/cobra"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/drain"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
@@ -197,7 +199,7 @@ func (t *tester) awaitResult(ctx context.Context, node string) (in status.Instan
 			err = checkProven(in, node)
 		}
 		if err != nil {
-			time.Sleep(leaderPause)
+			runner.Sleep(ctx, clock.RealClock{}, leaderPause)
 		}
 		return err
 	})

@@ -265,7 +265,7 @@ func (s setup) overrideBudgets() status.Next {
 func (s setup) prepareAttacher() status.Next {
 	for _, a := range s.Attachers {
 		detaches := slices.ContainsFunc(s.Classes, func(c status.Class) bool {
-			return c.Driver == a.Driver && c.Declared && c.Fence == string(classfence.Detach)
+			return c.Driver == a.Driver && c.Declared && !classfence.Kind(c.Fence).BlocksAddresses()
 		})
 		sharesNode := slices.ContainsFunc(s.pods, func(p status.Pod) bool { return slices.Contains(a.Nodes, p.Node) && !isLeftOut(p) })
 		if !detaches || !sharesNode || HasPowerFence(s.Instance) && !a.NeedsReplica {

@@ -48,7 +48,7 @@ func NewPaster(r *rig.Rig, home string, logf func(format string, args ...any)) (
 			return nil, err
 		}
 		wrapper := fmt.Sprintf("#!/bin/sh\nexec %q %s \"$@\"\n", program, strings.Join(command[1:], " "))
-		if err := os.WriteFile(filepath.Join(bin, name), []byte(wrapper), 0o755); err != nil { //nolint:gosec // it is a program
+		if err := os.WriteFile(filepath.Join(bin, name), []byte(wrapper), 0o755); err != nil {
 			return nil, err
 		}
 	}
@@ -107,7 +107,7 @@ func (p *Paster) Follow(ctx context.Context, line string) error {
 			}
 		}
 		if next[1] == line {
-			time.Sleep(askAgainAfter)
+			rig.Pause(ctx, askAgainAfter)
 		}
 		line = next[1]
 	}
