@@ -239,13 +239,12 @@ func TestValuesOfAChartWithoutClusterRenderTheSame(t *testing.T) {
 
 func TestClusterNotesWarnOfWhatCannotWork(t *testing.T) {
 	t.Parallel()
-	warnings := []string{"There is no power fence", "cluster.power.image", "a single replica", "without the node monitor", "podSecurityContext=null"}
+	warnings := []string{"cluster.power.image", "a single replica", "without the node monitor", "podSecurityContext=null"}
 	for values, want := range map[string][]string{
-		"replicas=1":                warnings[:1],
-		powerSecret:                 nil, // the built-in agents are in the ordinary image
-		powerSecret + ",replicas=1": warnings[2:3],
-		powerSecret + ",nodeMonitor.enabled=false":       warnings[3:4],
-		powerSecret + ",openshift=true,hostNetwork=true": warnings[4:],
+		"replicas=1": warnings[1:2],
+		powerSecret:  nil, // the built-in agents are in the ordinary image
+		powerSecret + ",nodeMonitor.enabled=false":       warnings[2:3],
+		powerSecret + ",openshift=true,hostNetwork=true": warnings[3:],
 	} {
 		out, err := helm(t, "install", "csi", path(t), "--dry-run=client", "--set", strings.Join(cluster(values), ","))
 		_, notes, _ := strings.Cut(out, "\nNOTES:\n")

@@ -99,11 +99,11 @@ func TestASystemPriorityComesWithItsQuota(t *testing.T) {
 	t.Parallel()
 	const class = "system-cluster-critical"
 	var quota v1.ResourceQuota
-	read(t, render(t, path(t), cluster("priorityClassName="+class)...), "ResourceQuota", &quota)
+	read(t, render(t, path(t), cluster()...), "ResourceQuota", &quota)
 	if got := quota.Spec.ScopeSelector.MatchExpressions[0].Values; !slices.Equal(got, []string{class}) {
 		t.Errorf("the quota is for %v", got)
 	}
-	for namespace, class := range map[string]string{"kube-system": class, "own-class": "mine", "no-class": "null"} {
+	for namespace, class := range map[string]string{"kube-system": class, "own-class": "mine", "no-class": ""} {
 		if out, err := templateIn(t, namespace, path(t), cluster("priorityClassName="+class)...); err != nil || strings.Contains(out, "ResourceQuota") {
 			t.Errorf("in namespace %s: %v, or a quota", namespace, err)
 		}
