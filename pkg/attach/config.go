@@ -104,7 +104,7 @@ type Config struct {
 	AwaitsHold func(*v1.Node) bool
 	// Released, if set, is called when Holds becomes false for a volume. It must not block.
 	Released func(volume.Handle)
-	// Order, if set, orders publishes and unpublishes with the calls of other controllers. callorder.New creates it.
+	// Order, if set, orders publishes and unpublishes with the calls of other controllers.
 	Order *order.Table
 	// IsLeader is checked before each write and CSI call, and must use the monotonic clock. Nil: always the leader.
 	IsLeader func() bool

@@ -40,8 +40,8 @@ func newMetrics() *controllerMetrics {
 // collector reads the queues and the ledger at scrape time.
 type collector struct {
 	metricset.Collector
-	c                                                 *Controller
-	depth, oldest, keys, uncertain, orphans, rechecks *metrics.Desc
+	c                                       *Controller
+	depth, oldest, keys, uncertain, orphans *metrics.Desc
 }
 
 func newCollector(c *Controller) *collector {
@@ -51,7 +51,6 @@ func newCollector(c *Controller) *collector {
 	k.keys = k.Gauge("ha_sidecar_attach_keys", "Volumes on nodes, by state.", "state")
 	k.uncertain = k.Gauge("ha_sidecar_attach_uncertain_oldest_seconds", "How long the oldest uncertain attachment has been uncertain.")
 	k.orphans = k.Gauge("ha_sidecar_attach_orphans", "Volumes published to a node of the cluster without a VolumeAttachment, seen twice in a row.")
-	k.rechecks = k.Gauge("ha_sidecar_attach_rechecks", "Always 0: a detach is not repeated.")
 	return k
 }
 
@@ -70,5 +69,4 @@ func (k *collector) CollectWithStability(ch chan<- metrics.Metric) {
 
 	ch <- metricset.Sample(k.uncertain, k.c.ledger.oldestUncertain().Seconds())
 	ch <- metricset.Sample(k.orphans, k.c.orphans.count())
-	ch <- metricset.Sample(k.rechecks, 0)
 }

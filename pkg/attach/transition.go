@@ -95,10 +95,6 @@ type View struct {
 	Held bool
 	// Late are the calls for the key that may still take effect.
 	Late Late
-	// Recheck is ignored.
-	//
-	// Deprecated: a detach is not repeated, because some drivers detach from whichever node has the volume.
-	Recheck bool
 }
 
 // Late lists the kinds of abandoned calls that may still take effect: a previous leader's, and our own

@@ -20,10 +20,8 @@ type Capabilities struct {
 	services sets.Set[csi.PluginCapability_Service_Type]
 	rpcs     sets.Set[csi.ControllerServiceCapability_RPC_Type]
 	// networkFence is true if the driver serves FenceController of csi-addons.
-	networkFence bool
-	// online and offline are the kinds of expansion that the plugin advertises.
-	online, offline bool
-	groupSnapshots  bool
+	networkFence   bool
+	groupSnapshots bool
 }
 
 // ControllerService reports whether the plugin has a controller service.
@@ -46,17 +44,13 @@ func (c Capabilities) Has(t csi.ControllerServiceCapability_RPC_Type) bool {
 // known only with Config.NetworkFence.
 func (c Capabilities) NetworkFence() bool { return c.networkFence }
 
-// Expansion reports whether the plugin advertises that it can expand volumes that are in use, and those that are not.
-// Many drivers that can expand advertise neither.
-func (c Capabilities) Expansion() (online, offline bool) { return c.online, c.offline }
-
 // GroupSnapshots reports whether the driver has CREATE_DELETE_GET_VOLUME_GROUP_SNAPSHOT.
 func (c Capabilities) GroupSnapshots() bool { return c.groupSnapshots }
 
 // Equal reports whether both are the same set.
 func (c Capabilities) Equal(other Capabilities) bool {
 	return maps.Equal(c.services, other.services) && maps.Equal(c.rpcs, other.rpcs) && c.networkFence == other.networkFence &&
-		c.online == other.online && c.offline == other.offline && c.groupSnapshots == other.groupSnapshots
+		c.groupSnapshots == other.groupSnapshots
 }
 
 // String lists the controller's capabilities by number, unknown ones as a
@@ -82,8 +76,6 @@ func pluginCapabilities(resp *csi.GetPluginCapabilitiesResponse) Capabilities {
 		if t := c.GetService().GetType(); t != csi.PluginCapability_Service_UNKNOWN {
 			caps.services.Insert(t)
 		}
-		caps.online = caps.online || c.GetVolumeExpansion().GetType() == csi.PluginCapability_VolumeExpansion_ONLINE
-		caps.offline = caps.offline || c.GetVolumeExpansion().GetType() == csi.PluginCapability_VolumeExpansion_OFFLINE
 	}
 	return caps
 }

@@ -148,7 +148,7 @@ func TestAHeldNodeThatRecoveredStopsNothing_B3(t *testing.T) {
 // after it is moved.
 func TestOpenBreakerClosesOnceNothingFails(t *testing.T) {
 	w := newWorld("node n1", "node n2", "node n3", "node n4", "node n5", "volume data", "pod db-0 on=n1 uses=data", "attached data n1")
-	w.memory.breakers = map[budget.Circuit]budget.Breaker{budget.NodesOf(w.policy.DriverName): {Open: true, Since: w.now, Until: w.now.Add(time.Hour), Failures: 4}}
+	w.memory.Breakers = map[budget.Circuit]budget.Breaker{budget.NodesOf(w.policy.DriverName): {Open: true, Since: w.now, Until: w.now.Add(time.Hour), Failures: 4}}
 	for range 50 {
 		w.now = w.now.Add(time.Minute)
 		w.decide()
@@ -186,7 +186,7 @@ func TestReconnectingKubeletDelaysTheMoveAndOpensNoBreaker(t *testing.T) {
 	s := w.snapshot()
 	s.Evidence.Reconnecting = []string{"n2"}
 
-	d := Decide(s, w.now)
+	d := decide(s, w.now)
 
 	wantAnswer(t, d, "data", ActionWait, CodeStormSuspected)
 	if d.Brake.State != BreakerClosed {

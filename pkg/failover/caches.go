@@ -36,8 +36,7 @@ type caches struct {
 	csiNodes   storagelisters.CSINodeLister
 	csiDrivers storagelisters.CSIDriverLister
 	// classes are not waited for: without the permission to list them, stalls get the default timeout.
-	classes storagelisters.StorageClassLister
-	// statefulSets may be nil.
+	classes      storagelisters.StorageClassLister
 	statefulSets appslisters.StatefulSetLister
 
 	podsByNode kube.Index[v1.Pod]
@@ -57,6 +56,7 @@ func newCaches(drivers volume.Drivers, f informers.SharedInformerFactory) (*cach
 		drivers: drivers, pods: core.Pods().Lister(), volumes: core.PersistentVolumes().Lister(),
 		claims: core.PersistentVolumeClaims().Lister(), nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(),
 		csiNodes: storage.CSINodes().Lister(), csiDrivers: storage.CSIDrivers().Lister(), classes: storage.StorageClasses().Lister(),
+		statefulSets: f.Apps().V1().StatefulSets().Lister(),
 	}
 
 	var errs [5]error
@@ -196,7 +196,7 @@ func (c *caches) addNode(s *Snapshot, node string) {
 
 	for _, pod := range s.Pods[node] {
 		c.addNamespace(s, pod.Namespace)
-		if name := move.StatefulSetOf(pod); name.Name != "" && c.statefulSets != nil {
+		if name := move.StatefulSetOf(pod); name.Name != "" {
 			s.StatefulSets[name] = found(c.statefulSets.StatefulSets(name.Namespace).Get(name.Name))
 		}
 		for _, claim := range kube.ClaimNames(pod) {

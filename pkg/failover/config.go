@@ -9,7 +9,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/informers"
-	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/component-base/metrics"
 	"k8s.io/utils/clock"
@@ -17,26 +16,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Verdicts provides the health of the driver's volumes.
+// Verdicts provides the health of the driver's volumes, and of the nodes.
 type Verdicts interface {
-	// Verdicts returns a copy that the caller may keep.
-	Verdicts() []volume.Verdict
-	// Changed signals that the verdicts have changed.
-	Changed() <-chan struct{}
-}
-
-// NodeVerdicts is a Verdicts that also knows which nodes have failed. Without it, a node has failed if a verdict has
-// volume.SourceNode.
-type NodeVerdicts interface {
-	Verdicts
-	// VerdictsAndFailedNodes returns both as of one moment. The names are sorted and read-only.
+	// VerdictsAndFailedNodes returns both as of one moment. The caller may keep the verdicts. The names are sorted and read-only.
 	VerdictsAndFailedNodes() ([]volume.Verdict, []string)
-}
-
-// monitoredVerdicts is a Verdicts that also knows which nodes have no working node monitor.
-type monitoredVerdicts interface {
 	// Unmonitored returns why the volumes of a node are not checked, or "".
 	Unmonitored(node string) string
+	// Changed signals that the verdicts have changed.
+	Changed() <-chan struct{}
 }
 
 // Fences provides the list of fences.
@@ -70,17 +57,12 @@ type Config struct {
 	Leases Leases
 	// Evidence may be nil: no node is silent, or reads off. Verdicts.Changed signals a change.
 	Evidence Evidence
-	// Fences replaces Policy.Fence and Power. It may be nil.
-	Fences Fences
-	// Power is required with FencePower.
-	Power Power
+	Fences   Fences
 	// Subject gets the events about the controller itself. Nil: the CSIDriver.
 	Subject *v1.ObjectReference
-	// StatefulSets is an informer that Run starts. It may be nil: their annotations do not count.
-	StatefulSets cache.SharedIndexInformer
 	// Informers is started by the caller after New. PersistentVolumes, claims,
-	// pods, VolumeAttachments, nodes, CSINodes, CSIDrivers, StorageClasses and
-	// namespaces are watched.
+	// pods, VolumeAttachments, nodes, CSINodes, CSIDrivers, StorageClasses, StatefulSets
+	// and namespaces are watched.
 	Informers informers.SharedInformerFactory
 	// Failing receives the names of PersistentVolumes in ModeEnforce. It is
 	// never closed, and a slow reader stalls nothing.
@@ -100,7 +82,9 @@ func (c *Config) validate() error {
 	if c.Verdicts == nil {
 		errs = append(errs, errors.New("no source of verdicts: the health controller must run in this process (--controllers)"))
 	}
-	errs = append(errs, c.validateEngine())
+	if c.Fences == nil {
+		errs = append(errs, errors.New("no list of fences"))
+	}
 	if c.Informers == nil {
 		errs = append(errs, errors.New("no informers"))
 	}
@@ -144,16 +128,15 @@ type Backoff struct {
 	Max time.Duration
 }
 
-// Policy has the operator's settings for Decide.
+// Policy has the operator's settings.
 type Policy struct {
 	// DriverName is the CSI driver's name.
 	DriverName string
 	// Drivers replaces DriverName, for several drivers.
 	Drivers volume.Drivers
 	Mode    Mode
-	Fence   Fence
 	Scope   Scope
-	// FenceProblem explains why the configured fence is unusable, and what to do. Fence is then FenceNone.
+	// FenceProblem explains why the configured fence is unusable, and what to do. It is then not offered.
 	FenceProblem string
 	// TrustShutdown selects the nodes that count as off by the cloud's shutdown taint.
 	TrustShutdown volume.ShutdownTrust
@@ -189,13 +172,11 @@ type Policy struct {
 	Backoff        Backoff
 }
 
-// DefaultPolicy returns the documented defaults for a driver: observe, no
-// fence.
+// DefaultPolicy returns the documented defaults for a driver.
 func DefaultPolicy(driver string) Policy {
 	return Policy{
 		DriverName:         driver,
 		Mode:               ModeObserve,
-		Fence:              FenceNone,
 		Scope:              ScopeAll,
 		MaintenanceTimeout: 5 * time.Minute,
 		TrustShutdown:      volume.TrustShutdownAuto,
@@ -219,7 +200,6 @@ func (p Policy) Validate() error {
 	default:
 		errs = append(errs, fmt.Errorf("--failover-mode=%s: must be off, observe or enforce", p.Mode))
 	}
-	errs = append(errs, p.validateFence())
 	if !slices.Contains([]Scope{"", ScopeAll, ScopeOptIn}, p.Scope) {
 		errs = append(errs, fmt.Errorf("--failover-scope=%s: must be all or opt-in", p.Scope))
 	}

@@ -6,17 +6,12 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/intstr"
-
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // Every message names the flag.
 func TestPolicyMessages(t *testing.T) {
 	for flag, invalidate := range map[string]func(*Policy){
 		"--failover-mode=go":             func(p *Policy) { p.Mode = "go" },
-		"--fence=wood":                   func(p *Policy) { p.Fence = "wood" },
-		"--fence=power":                  func(p *Policy) { p.Fence = FencePower },
-		"cannot serve several drivers":   func(p *Policy) { p.Fence, p.Drivers = FenceUnpublish, volume.ClusterDrivers(nil, nil) },
 		"--trust-shutdown-taint=false":   func(p *Policy) { p.TrustShutdown = "false" },
 		"--max-failing-nodes=some":       func(p *Policy) { p.MaxFailingNodes = intstr.Parse("some") },
 		"--max-failing-nodes=0%":         func(p *Policy) { p.MaxFailingNodes = intstr.Parse("0%") },
@@ -45,11 +40,11 @@ func TestPolicyMessages(t *testing.T) {
 }
 
 func TestConfigMessages(t *testing.T) {
-	_, err := New(Config{Policy: Policy{Mode: ModeEnforce, Fence: FencePower}})
+	_, err := New(Config{Policy: Policy{Mode: ModeEnforce}})
 	if err == nil {
 		t.Fatal("accepted")
 	}
-	for _, part := range []string{"--fence=", "--moves-per-minute=0", "--controllers", "informers", "no power fence", "--failover-mode=enforce"} {
+	for _, part := range []string{"--moves-per-minute=0", "--controllers", "informers", "no list of fences", "--failover-mode=enforce"} {
 		if !strings.Contains(err.Error(), part) {
 			t.Errorf("%q does not name %s", err, part)
 		}

@@ -10,7 +10,6 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
-	appslisters "k8s.io/client-go/listers/apps/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
@@ -89,9 +88,6 @@ func New(cfg Config) (*Controller, error) {
 		return nil, err
 	}
 
-	if cfg.StatefulSets != nil {
-		c.caches.statefulSets = appslisters.NewStatefulSetLister(cfg.StatefulSets.GetIndexer())
-	}
 	c.reporter = newReporter(cfg.Recorder, cfg.drivers(), c.caches.podsUsing)
 	c.trigger, err = newTrigger(cfg.Informers)
 	if err != nil {
@@ -113,14 +109,6 @@ func (c *Controller) Run(ctx context.Context) error {
 	c.started = c.cfg.Clock.Now()
 	if !cache.WaitForCacheSync(ctx.Done(), c.trigger.synced...) {
 		return nil
-	}
-
-	if c.cfg.StatefulSets != nil {
-		stop, err := c.watchStatefulSets(ctx)
-		if err != nil {
-			return err
-		}
-		defer stop()
 	}
 
 	// These handlers are added here because only the leader records events.
@@ -225,16 +213,14 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 
 // snapshot reads what a decision needs about the failing nodes, and about more.
 func (c *Controller) snapshot(started time.Time, memory Memory, more ...string) Snapshot {
-	verdicts, failed := c.cfg.readVerdicts()
+	verdicts, failed := c.cfg.Verdicts.VerdictsAndFailedNodes()
 	waiting := c.caches.nodesWaitingFor(verdicts, sets.New(failed...))
 	s := c.caches.snapshot(c.cfg.Policy, started, verdicts, memory, slices.Concat(more, waiting, failed)...)
 	s.Failed = failed
 
-	if monitors, ok := c.cfg.Verdicts.(monitoredVerdicts); ok {
-		monitored := map[string]bool{}
-		s.IsMonitored = func(node string) bool {
-			return once(monitored, node, func() bool { return monitors.Unmonitored(node) == "" })
-		}
+	monitored := map[string]bool{}
+	s.IsMonitored = func(node string) bool {
+		return once(monitored, node, func() bool { return c.cfg.Verdicts.Unmonitored(node) == "" })
 	}
 	if c.cfg.Leases != nil {
 		s.Overdue = c.cfg.Leases.Overdue()
@@ -243,7 +229,7 @@ func (c *Controller) snapshot(started time.Time, memory Memory, more ...string) 
 		s.Evidence = c.cfg.Evidence.Evidence()
 	}
 
-	s.Fences = c.cfg.readOffers(sets.List(sets.New(failed...).Insert(more...)), s.Sidecars)
+	s.Fences = c.cfg.Fences.Offers(sets.List(sets.New(failed...).Insert(more...)))
 	return s
 }
 
@@ -260,10 +246,10 @@ func (c *Controller) subject() *v1.ObjectReference {
 }
 
 func (c *Controller) fenceName() string {
-	for _, offer := range c.cfg.readOffers(nil, nil) {
+	for _, offer := range c.cfg.Fences.Offers(nil) {
 		if offer.Sidecar == "" {
 			return offer.Name
 		}
 	}
-	return string(FenceNone)
+	return "none"
 }

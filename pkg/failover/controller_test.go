@@ -2,7 +2,6 @@ package failover
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,17 +14,14 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/component-base/metrics"
 	"k8s.io/component-base/metrics/testutil"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -57,6 +53,13 @@ func (h *health) Verdicts() []volume.Verdict {
 	defer h.mu.Unlock()
 	return slices.Clone(h.verdicts)
 }
+
+func (h *health) VerdictsAndFailedNodes() ([]volume.Verdict, []string) {
+	verdicts := h.Verdicts()
+	return verdicts, failedNodesOf(verdicts)
+}
+
+func (h *health) Unmonitored(string) string { return "" }
 
 func (h *health) Changed() <-chan struct{} { return h.changed }
 
@@ -115,11 +118,6 @@ type rig struct {
 
 func run(t *testing.T, w *world, test func(t *testing.T, r *rig)) {
 	t.Helper()
-	runWithFault(t, w, nil, test)
-}
-
-func runWithFault(t *testing.T, w *world, fault fakeapi.Fault, test func(t *testing.T, r *rig)) {
-	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{
 			t: t, client: fakeapi.New(w.objects()...), failing: make(chan string), events: &recorder{},
@@ -128,14 +126,10 @@ func runWithFault(t *testing.T, w *world, fault fakeapi.Fault, test func(t *test
 		factory := fakeapi.NewInformers(r.client)
 		policy := w.policy
 		policy.HoldOff = 0
-		r.client.SetFault(fault)
-		statefulSets, err := kube.NewStatefulSetInformer(r.client)
-		if err != nil {
-			t.Fatal(err)
-		}
+		var err error
 		r.c, err = New(Config{
-			Policy: policy, Verdicts: r.health, Leases: r.health, StatefulSets: statefulSets, Informers: factory, Failing: r.failing,
-			Recorder: r.events, Registry: r.registry, Power: obstacles(w.obstacles), Subject: w.subject,
+			Policy: policy, Verdicts: r.health, Leases: r.health, Informers: factory, Failing: r.failing,
+			Recorder: r.events, Registry: r.registry, Fences: w, Subject: w.subject,
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -427,25 +421,6 @@ func TestNotDetachedIsReportedOnTheAttachment(t *testing.T) {
 	})
 }
 
-func TestTargetsOfMany(t *testing.T) {
-	w := newWorld("policy max-failing-nodes=100%", "node n1", "node n2", "node n3",
-		"volume a", "pod a-0 on=n1 uses=a", "attached a n1", "volume b", "pod b-0 on=n1 uses=b", "attached b n1")
-	run(t, w, func(t *testing.T, r *rig) {
-		r.health.set(fails("a", "n1"))
-		r.wantSent("a", time.Second)
-		got := r.c.TargetsOf([]string{"a", "b", "none", ""})
-		if len(got) != 1 || len(got["a"]) != 1 || got["a"][0].PV != "a" {
-			t.Fatalf("targets %+v", got)
-		}
-		r.health.set(fails("a", "n1"), fails("b", "n1"))
-		r.awaitReconcile()
-		got = r.c.TargetsOf([]string{"b", "a"})
-		if len(got) != 2 || len(got["b"]) != 1 || got["b"][0].PV != "b" {
-			t.Fatalf("targets %+v", got)
-		}
-	})
-}
-
 func TestTargetsOnHasEachClosureOfTheNodeOnce(t *testing.T) {
 	w := cluster("policy max-failing-nodes=100%", "volume log modes=RWX", "attached log n1", "pod db-0 on=n1 uses=data,log has=hostPath",
 		"pod agent on=n1 uses=log owner=DaemonSet/d", "volume b", "pod b-0 on=n1 uses=b", "attached b n1",
@@ -503,26 +478,6 @@ func TestNamespaceWithoutPodsOptsItsLeftoverVolumeOut(t *testing.T) {
 		r.health.set(fails("data", "n1"))
 		r.wantSent("", 2*idleGrace)
 		r.wantEvents("VolumeAttachment/va-data-n1 Warning FailoverRefused: disabled on the namespace")
-	})
-}
-
-func TestForbiddenStatefulSetsAreReportedOnceAndStopNothing(t *testing.T) {
-	forbid := func(action clienttesting.Action) (before, after error) {
-		if resource := action.GetResource(); resource.Resource == "statefulsets" {
-			return apierrors.NewForbidden(resource.GroupResource(), "", errors.New("no role")), nil
-		}
-		return nil, nil
-	}
-	w := cluster("statefulset db"+optOut, "volume b"+optOut, "pod b-0 on=n1 uses=b", "attached b n1")
-	runWithFault(t, w, forbid, func(_ *testing.T, r *rig) {
-		time.Sleep(5 * time.Minute)
-		r.health.set(fails("data", "n1"), fails("b", "n1"))
-		r.wantSent("data", time.Second)
-		r.wantEvents("CSIDriver/"+testDriver+" Warning StatefulSetsForbidden", "Pod/b-0 Warning FailoverRefused: on claim b")
-		// The permission counts without a restart.
-		r.client.SetFault(nil)
-		time.Sleep(2 * time.Minute)
-		r.wantNoTargets()
 	})
 }
 
@@ -586,7 +541,7 @@ func TestNotRunning(t *testing.T) {
 	factory := fakeapi.NewInformers(fakeapi.New(w.objects()...))
 	h := &health{changed: make(chan struct{}, 1)}
 	h.set(fails("data", "n1"))
-	c, err := New(Config{Policy: w.policy, Verdicts: h, Informers: factory, Failing: make(chan string)})
+	c, err := New(Config{Policy: w.policy, Verdicts: h, Fences: w, Informers: factory, Failing: make(chan string)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -338,7 +338,7 @@ func TestPodOfAnotherNodeIsIgnored(t *testing.T) {
 	w := base("volume data modes=RWX", "pod web on=n2 uses=data")
 	s := w.snapshot()
 	s.Pods["n1"] = append(s.Pods["n1"], w.pods["default/web"])
-	if a, _ := answerTo(Decide(s, w.now), "data", "n1"); len(a.Closure.Pods) != 1 {
+	if a, _ := answerTo(decide(s, w.now), "data", "n1"); len(a.Closure.Pods) != 1 {
 		t.Errorf("closure %+v", a.Closure)
 	}
 }
@@ -480,7 +480,7 @@ func BenchmarkDecide(b *testing.B) {
 		b.Run(bc.name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				if d := Decide(s, w.now); d.Answers[0].Action != ActionMove {
+				if d := decide(s, w.now); d.Answers[0].Action != ActionMove {
 					b.Fatal(d.Answers[0])
 				}
 			}

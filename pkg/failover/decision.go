@@ -198,14 +198,11 @@ const (
 	CodeMaybeEverywhere   Code = "MaybeEverywhere"
 	CodeHoldOff           Code = "HoldOff"
 	CodeBreakerOpen       Code = "BreakerOpen"
-	CodeBreakerHalfOpen   Code = "BreakerHalfOpen"
 	CodeHoldLimit         Code = "HoldLimit"
 	CodeNodesHeld         Code = "NodesHeld"
 	CodeLastNode          Code = "LastNodeForPod"
 	CodeStormSuspected    Code = "StormSuspected"
 	CodeBackoff           Code = "WorkloadBackoff"
-	// Deprecated: No decision has this code. Lower ordinals are planned first, and delay no other pod.
-	CodeLowerOrdinal      Code = "LowerOrdinalFirst"
 	CodeRateLimited       Code = "RateLimited"
 	CodeAwaitingReconnect      = Code(move.AwaitingReconnect)
 	CodeMaintenance            = Code(move.Maintenance)
@@ -235,11 +232,5 @@ const (
 	CodeNotOptedIn        Code = "NotOptedIn"
 	CodeSharedVolume           = Code(move.SharedVolume)
 	CodeNoPowerFence           = Code(move.NoPowerFence)
-	CodeSharedDisk        Code = "SharedDisk"
 	CodeUnorderedMounts   Code = "UnorderedMounts"
 )
-
-// CodeNotStarted was the refusal of a Pending pod.
-//
-// Deprecated: A pod's phase is no reason.
-const CodeNotStarted Code = "PodNotStarted"

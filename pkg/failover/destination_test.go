@@ -133,7 +133,7 @@ func TestMigratedVolume_D9(t *testing.T) {
 	}
 	s := w.snapshot()
 	s.Verdicts[0].Key.Handle = "projects/UNSPECIFIED/zones/z/disks/disk"
-	d := Decide(s, w.now)
+	d := decide(s, w.now)
 	if a := d.Answers[0]; a.Action != ActionMove || a.PV != "data" || len(a.Closure.Pods) != 1 {
 		t.Errorf("%s of PersistentVolume %q: %+v", a.Action, a.PV, a.Reasons)
 	}
@@ -208,7 +208,7 @@ func BenchmarkDestinations(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				s := g.snapshot(w.policy, w.started, verdicts, Memory{})
-				if a := Decide(s, w.now).Answers[0]; a.Action != bc.want {
+				if a := decide(s, w.now).Answers[0]; a.Action != bc.want {
 					b.Fatal(a)
 				}
 			}

@@ -116,19 +116,19 @@ func startEnforcing(t *testing.T, in incident) *enforcement {
 		policy.Drivers = volume.ClusterDrivers(nil, func(driver string) bool { return in.sidecars[driver] })
 	}
 	var err error
-	if e.c, err = New(Config{Policy: policy, Verdicts: e.health, Informers: factory, Failing: failing, Power: obstacles(in.obstacles)}); err != nil {
+	if e.c, err = New(Config{Policy: policy, Verdicts: e.health, Informers: factory, Failing: failing, Fences: in.world}); err != nil {
 		t.Fatal(err)
 	}
 	options := []hacontroller.Option{
 		hacontroller.WithDrivers(policy.drivers()), hacontroller.WithInformerFactory(factory), hacontroller.WithTargets(e.c),
 		hacontroller.WithStrictScope(), hacontroller.WithRecovery(e.c.Cleared), hacontroller.WithReconcileInterval(horizon / 3),
 	}
-	switch policy.Fence {
-	case FenceUnpublish:
+	switch in.fence {
+	case fenceDetach:
 		options = append(options, hacontroller.WithFencer(e))
-	case FenceNetwork:
-		options = append(options, hacontroller.WithNetworkFencer(e))
-	case FencePower:
+	case fenceNetwork:
+		options = append(options, hacontroller.WithFence(volume.ScopeDriver, e))
+	case fencePower:
 		e.wg.Go(e.switchOffMachines)
 	}
 	if policy.TrustNodeDeletion {

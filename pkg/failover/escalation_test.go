@@ -31,7 +31,7 @@ func (w *world) withAllFences() Snapshot {
 			}
 			return nil
 		},
-	}, {Scope: volume.ScopeDriver, Patience: testPatience, Covers: ofClass("wide")}}, w.policy.Fence.offers(w.sidecars, w.obstacles)...)
+	}, {Scope: volume.ScopeDriver, Patience: testPatience, Covers: ofClass("wide")}}, w.Offers(nil)...)
 	return s
 }
 

@@ -35,8 +35,6 @@ const (
 	EventBreakerClosed = "FailoverBreakerClosed"
 	// EventInvalidAnnotation on a pod or StorageClass: its stall timeout cannot be read, and is ignored.
 	EventInvalidAnnotation = "InvalidAnnotation"
-	// EventStatefulSetsForbidden on the CSIDriver: StatefulSets may not be read, so their annotations do not count.
-	EventStatefulSetsForbidden = "StatefulSetsForbidden"
 )
 
 const (

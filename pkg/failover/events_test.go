@@ -14,7 +14,7 @@ import (
 )
 
 func TestSuccessorOfAForceDeletedPodIsToldWhyItWaits(t *testing.T) {
-	for _, fence := range []string{"unpublish", "none"} {
+	for _, fence := range []string{"detach", "none"} {
 		w := cluster("policy fence="+fence, "pod db-0 on=n2 uses=data uid=successor phase=Pending")
 		run(t, w, func(t *testing.T, r *rig) {
 			v := fails("data", "n1")

@@ -40,6 +40,7 @@ var noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 type world struct {
 	now         time.Time
 	policy      Policy
+	fence       string
 	started     time.Time
 	synced      bool
 	driver      *storagev1.CSIDriver
@@ -65,7 +66,7 @@ type world struct {
 	subject   *v1.ObjectReference
 }
 
-// newWorld starts with the driver, the namespace default, fence=unpublish in
+// newWorld starts with the driver, the namespace default, fence=detach in
 // enforce, and a hold-off that is over.
 func newWorld(lines ...string) *world {
 	w := &world{
@@ -76,7 +77,7 @@ func newWorld(lines ...string) *world {
 		verdicts: map[volume.Key]volume.Verdict{}, classes: map[string]*storagev1.StorageClass{},
 		sets: map[types.NamespacedName]*appsv1.StatefulSet{}, sidecars: map[string]bool{}, obstacles: map[string]string{},
 	}
-	w.policy.Mode, w.policy.Fence = ModeEnforce, FenceUnpublish
+	w.policy.Mode, w.fence = ModeEnforce, fenceDetach
 	w.add("driver", "namespace default")
 	w.add(lines...)
 	return w
@@ -188,7 +189,7 @@ func (w *world) setPolicy(args lineArgs) error {
 	if names := args.values("drivers"); names != nil {
 		p.Drivers = volume.ClusterDrivers(slices.DeleteFunc(names, func(name string) bool { return name == "all" }), nil)
 	}
-	p.Mode, p.Fence = Mode(args.value("mode", string(p.Mode))), Fence(args.value("fence", string(p.Fence)))
+	p.Mode, w.fence = Mode(args.value("mode", string(p.Mode))), args.value("fence", w.fence)
 	p.Scope, p.TrustNodeDeletion = Scope(args.value("scope", string(p.Scope))), p.TrustNodeDeletion || args.flag("trust-node-deletion")
 	p.MaxFailingNodes = intstr.Parse(args.value("max-failing-nodes", p.MaxFailingNodes.String()))
 	if _, err := fmt.Sscan(args.value("moves-per-minute", fmt.Sprint(p.MovesPerMinute)), &p.MovesPerMinute); err != nil {
@@ -450,7 +451,7 @@ func (w *world) remove(kind string, args lineArgs) error {
 	return nil
 }
 
-// snapshot renders the world as Decide sees it.
+// snapshot renders the world as the planner sees it.
 func (w *world) snapshot() Snapshot {
 	s := Snapshot{
 		Policy: w.policy, Synced: w.synced, Started: w.started, CSIDriver: w.driver, Nodes: w.nodes, CSINodes: w.csiNodes,
@@ -470,8 +471,9 @@ func (w *world) snapshot() Snapshot {
 	s.CSIDrivers = map[string]*storagev1.CSIDriver{testDriver: w.driver, otherDriver: w.other}
 	if s.Verdicts = w.listVerdicts(); w.policy.Drivers.IsCluster() {
 		s.CSIDriver = nil
-		s.Sidecars, s.PowerObstacles = w.sidecars, w.obstacles
+		s.Sidecars = w.sidecars
 	}
+	s.Failed, s.Fences = failedNodesOf(s.Verdicts), w.Offers(nil)
 	return s
 }
 
@@ -493,9 +495,14 @@ func compareKeys(a, b volume.Key) int {
 	return strings.Compare(string(a.Handle)+" "+a.Node, string(b.Handle)+" "+b.Node)
 }
 
+func decide(s Snapshot, now time.Time) Decision {
+	p, _ := makePlan(s, now)
+	return p.decision()
+}
+
 // decide decides and keeps the memory for the next time.
 func (w *world) decide() Decision {
-	d := Decide(w.snapshot(), w.now)
+	d := decide(w.snapshot(), w.now)
 	w.memory = d.Memory
 	return d
 }

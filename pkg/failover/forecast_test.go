@@ -191,7 +191,8 @@ func TestPendingMoves(t *testing.T) {
 				r.health.set(w.listVerdicts()...)
 				r.awaitReconcile()
 				var got string
-				for _, m := range r.c.PendingMoves() {
+				for _, pending := range r.c.Troubles().Pending() {
+					m := pending.Word(move.Subject{})
 					got += fmt.Sprintf("%s %s %s %v %v", m.Step, m.Reason, m.Node, m.Pods, m.Volumes)
 				}
 				if got != tc.want {
@@ -339,8 +340,8 @@ func TestForecastIsPure(t *testing.T) {
 		in.now = in.now.Add(time.Duration(rapid.IntRange(0, 400).Draw(t, "pause")) * time.Second)
 		nodes, before := slices.Sorted(maps.Keys(in.nodes)), freeze(in.snapshot())
 		together := in.forecast(nodes...)
-		if after := in.snapshot(); !reflect.DeepEqual(before, after) { // cmp takes ten times as long
-			t.Fatalf("the snapshot was changed:\n%s", cmp.Diff(before, after, cmpopts.EquateComparable(volume.Drivers{}), cmp.AllowUnexported(Memory{})))
+		if after := freeze(in.snapshot()); !reflect.DeepEqual(before, after) { // cmp takes ten times as long
+			t.Fatalf("the snapshot was changed:\n%s", cmp.Diff(before, after, cmpopts.EquateComparable(volume.Drivers{})))
 		}
 		var alone []status.Pod
 		for _, node := range nodes {

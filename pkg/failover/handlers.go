@@ -2,18 +2,15 @@ package failover
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/ptr"
@@ -22,7 +19,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // capacityDelay debounces changes that may free a node for a stranded pod. They are frequent, and each
@@ -56,6 +52,7 @@ func newTrigger(f informers.SharedInformerFactory) (*trigger, error) {
 		"VolumeAttachments":      storage.VolumeAttachments().Informer(),
 		"PersistentVolumes":      core.PersistentVolumes().Informer(),
 		"PersistentVolumeClaims": core.PersistentVolumeClaims().Informer(),
+		"StatefulSets":           f.Apps().V1().StatefulSets().Informer(),
 		"Namespaces":             core.Namespaces().Informer(),
 		"CSIDrivers":             storage.CSIDrivers().Informer(),
 		"CSINodes":               storage.CSINodes().Informer(),
@@ -68,46 +65,6 @@ func newTrigger(f informers.SharedInformerFactory) (*trigger, error) {
 		t.synced = append(t.synced, reg.HasSynced)
 	}
 	return t, nil
-}
-
-// watchStatefulSets runs their informer until stop is called, and waits for its first list. If that is
-// forbidden, it reports so and returns: the roles of older versions lack the permission.
-func (c *Controller) watchStatefulSets(ctx context.Context) (stop func(), err error) {
-	informer := c.cfg.StatefulSets
-	forbidden := make(chan struct{})
-	report := sync.OnceFunc(func() {
-		close(forbidden)
-		if c.cfg.Recorder != nil {
-			c.cfg.Recorder.Event(c.subject(), v1.EventTypeWarning, EventStatefulSetsForbidden,
-				"ha-sidecar may not read StatefulSets, so "+volume.ScopeKey+" does not count on them. Grant it list and watch on statefulsets")
-		}
-	})
-
-	err = informer.SetWatchErrorHandlerWithContext(func(ctx context.Context, r *cache.Reflector, err error) {
-		cache.DefaultWatchErrorHandler(ctx, r, err)
-		if apierrors.IsForbidden(err) {
-			report()
-		}
-	})
-	if err == nil {
-		_, err = informer.AddEventHandler(kube.OnChange(c.trigger.onChange))
-	}
-	if err != nil {
-		return nil, fmt.Errorf("watching StatefulSets: %w", err)
-	}
-
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() { informer.RunWithContext(ctx) })
-	select {
-	case <-informer.HasSyncedChecker().Done():
-	case <-forbidden:
-	case <-ctx.Done():
-	}
-	return func() {
-		cancel()
-		wg.Wait()
-	}, nil
 }
 
 // onChange triggers a decision if the change concerns the last one. It does so after capacityDelay

@@ -143,12 +143,12 @@ func findUnconfirmedNodes(c *clusterView) []string {
 
 // listLimitedDrivers returns the drivers with a circuit breaker that is not closed, if this process serves several.
 func listLimitedDrivers(c *clusterView, m Memory) []string {
-	if !c.drivers.IsCluster() || len(m.breakers) == 0 {
+	if !c.drivers.IsCluster() || len(m.Breakers) == 0 {
 		return nil
 	}
 
 	drivers := sets.New[string]()
-	for circuit := range m.breakers {
+	for circuit := range m.Breakers {
 		drivers.Insert(circuit.Driver)
 	}
 	return sets.List(drivers)

@@ -76,13 +76,13 @@ func TestRecreatedPodsAreNotMovedInALoop(t *testing.T) {
 // Long after the last move a workload starts anew.
 func TestBackoffIsForgotten(t *testing.T) {
 	w := base()
-	w.memory.Workloads = map[Workload]History{{Owner: "owner-db", Member: "db-0"}: {Moves: 9, Last: noon.Add(-time.Minute)}}
+	w.memory.Workloads = map[budget.Workload]budget.History{{Owner: "owner-db", Member: "db-0"}: {Moves: 9, Last: noon.Add(-time.Minute)}}
 	if a, _ := answerTo(w.decide(), "data", "n1"); a.Primary().Code != CodeBackoff {
 		t.Fatalf("%s %v", a.Action, codes(a))
 	}
 	w.now = noon.Add(2 * w.policy.Backoff.Max)
 	w.decide()
-	if len(w.memory.Workloads) != 1 || w.memory.Workloads[Workload{Owner: "owner-db", Member: "db-0"}].Moves != 10 {
+	if len(w.memory.Workloads) != 1 || w.memory.Workloads[budget.Workload{Owner: "owner-db", Member: "db-0"}].Moves != 10 {
 		t.Fatalf("%+v", w.memory.Workloads)
 	}
 	w.add("remove verdict data n1")
@@ -106,10 +106,10 @@ func TestWorkloadOf(t *testing.T) {
 		{"pod x uid=1 uses=a owner=none", "pod x uid=2 uses=a owner=none", false},
 	} {
 		one, two := newWorld(tc.one), newWorld(tc.two)
-		var workloads []Workload
+		var workloads []budget.Workload
 		for _, w := range []*world{one, two} {
 			for _, pod := range w.pods {
-				workloads = append(workloads, Workload(budget.WorkloadOf(pod)))
+				workloads = append(workloads, budget.Workload(budget.WorkloadOf(pod)))
 			}
 		}
 		if same := workloads[0] == workloads[1]; same != tc.same {
@@ -172,7 +172,7 @@ func TestGrantLastsAsLongAsItsFailure(t *testing.T) {
 	for w.decide(); w.now.Before(noon.Add(time.Hour)); w.now = w.now.Add(resyncPeriod) {
 		w.decide()
 	}
-	if h := w.memory.Workloads[Workload{Owner: "owner-db", Member: "db-0"}]; h.Moves != 1 {
+	if h := w.memory.Workloads[budget.Workload{Owner: "owner-db", Member: "db-0"}]; h.Moves != 1 {
 		t.Errorf("counted %d times", h.Moves)
 	}
 }

@@ -108,7 +108,7 @@ func (n *nodePlan) isInMassFailure(c *clusterView) bool {
 			return true
 		}
 	}
-	return c.Memory.machines.Open
+	return c.Memory.Machines.Open
 }
 
 func (n *nodePlan) isOff() bool      { return n.state.Phase() == nodestate.Off }

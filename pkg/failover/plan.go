@@ -99,7 +99,7 @@ func newPlanner(s situation) *planner {
 // the planner, for a forecast to go on from.
 func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	c := newClusterView(s, now)
-	b, succeeded := budget.Observe(s.Policy.limits(), s.Memory.ledger(), observe(c))
+	b, succeeded := budget.Observe(s.Policy.limits(), s.Memory.Ledger, observe(c))
 	p := newPlanner(situation{clusterView: c, limiter: b, releasable: findReleasableHolds(c, b)})
 
 	maps.Copy(p.mountHolds, s.Memory.MountHolds)
@@ -118,10 +118,8 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	p.planReboots()
 
 	result.due = move.Earlier(result.due, move.Earlier(p.endMountHolds(), p.nextPoll()))
-	result.memory = memoryOf(b.Close(), p.cleared, p.idle)
+	result.memory = Memory{Ledger: b.Close(), Cleared: p.cleared.Clone(), Idle: p.idle, MountHolds: p.mountHolds, MountTries: p.mountTries}
 	result.limitedDrivers = listLimitedDrivers(c, result.memory)
-	result.memory.MountHolds = p.mountHolds
-	result.memory.MountTries = p.mountTries
 	return result, p
 }
 

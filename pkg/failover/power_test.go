@@ -7,20 +7,10 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
-
-// obstacles is a power fence that knows only of the nodes that it is asked about.
-type obstacles map[string]string
-
-func (o obstacles) Obstacles(nodes []string) map[string]string {
-	asked := map[string]string{}
-	for _, node := range nodes {
-		asked[node] = o[node]
-	}
-	return asked
-}
 
 // switchedOff lists the nodes whose machines are to be switched off.
 func switchedOff(d Decision) (nodes []string) {
@@ -109,7 +99,7 @@ func TestNoMachineIsSwitchedOffAsATrial(t *testing.T) {
 
 func TestNoMachineIsSwitchedOffForAWorkloadThatKeepsMoving(t *testing.T) {
 	w := hung()
-	w.memory.Workloads = map[Workload]History{{Owner: "owner-db", Member: "db-0"}: {Moves: w.policy.Backoff.Free, Last: noon}}
+	w.memory.Workloads = map[budget.Workload]budget.History{{Owner: "owner-db", Member: "db-0"}: {Moves: w.policy.Backoff.Free, Last: noon}}
 	wantAnswer(t, w.decide(), "data", ActionWait, CodeBackoff)
 }
 
@@ -125,7 +115,7 @@ func TestSidecarHasItsTimeBeforeThePowerFence(t *testing.T) {
 		"the machine is off":             hung("driver sidecar", "node n1 off"),
 		"the sidecar has moved the pods": hung("driver sidecar", leftover, successor, "attached data n1 fenced deleting"),
 	} {
-		if d := Decide(w.snapshot(), noon.Add(time.Hour)); len(d.Answers) > 0 {
+		if d := decide(w.snapshot(), noon.Add(time.Hour)); len(d.Answers) > 0 {
 			t.Errorf("%s: %s", name, renderDecision(d, noon))
 		}
 	}
@@ -147,7 +137,7 @@ func TestPowerOffForThePodOfASidecarCountsAsOneMove(t *testing.T) {
 		w.now = w.now.Add(sidecarGrace)
 		wantAnswer(t, w.decide(), "data", ActionWait, CodePowerOff)
 	}
-	if history := w.memory.Workloads[Workload{Owner: "owner-db", Member: "db-0"}]; history.Moves != 1 {
+	if history := w.memory.Workloads[budget.Workload{Owner: "owner-db", Member: "db-0"}]; history.Moves != 1 {
 		t.Errorf("history %+v, want one move", history)
 	}
 }

@@ -16,13 +16,14 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"pgregory.net/rapid"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // The fences of a sidecar, and the policies of ha-sidecar cluster.
 var (
-	sidecarFences = []string{"unpublish", "network", "none"}
+	sidecarFences = []string{"detach", "network", "none"}
 	clusterFences = []string{"power drivers=all", "none drivers=all"}
 	allFences     = slices.Concat(sidecarFences, clusterFences)
 )
@@ -99,7 +100,7 @@ func drawTraits(t *rapid.T, node string) string {
 	}), 0, 2).Draw(t, "traits"), " ")
 }
 
-// freeze returns a deep copy.
+// freeze returns a deep copy without the fences, whose functions cannot be compared.
 func freeze(s Snapshot) Snapshot {
 	c := s
 	c.Verdicts = slices.Clone(s.Verdicts)
@@ -109,7 +110,7 @@ func freeze(s Snapshot) Snapshot {
 	if s.CSIDrivers != nil {
 		c.CSIDrivers = copied(s.CSIDrivers, (*storagev1.CSIDriver).DeepCopy)
 	}
-	c.Sidecars, c.PowerObstacles = maps.Clone(s.Sidecars), maps.Clone(s.PowerObstacles)
+	c.Sidecars = maps.Clone(s.Sidecars)
 	c.Nodes = copied(s.Nodes, (*v1.Node).DeepCopy)
 	c.CSINodes = copied(s.CSINodes, (*storagev1.CSINode).DeepCopy)
 	c.Namespaces = copied(s.Namespaces, (*v1.Namespace).DeepCopy)
@@ -127,10 +128,13 @@ func freeze(s Snapshot) Snapshot {
 		}
 		return out
 	})
+	c.Fences = nil
 	c.Memory = Memory{
-		breakers: maps.Clone(s.Memory.breakers), Breaker: s.Memory.Breaker, machines: s.Memory.machines, Trials: slices.Clone(s.Memory.Trials), Cleared: maps.Clone(s.Memory.Cleared),
-		Spent: slices.Clone(s.Memory.Spent), Grants: maps.Clone(s.Memory.Grants),
-		Workloads: maps.Clone(s.Memory.Workloads), Idle: maps.Clone(s.Memory.Idle), MountHolds: maps.Clone(s.Memory.MountHolds), MountTries: maps.Clone(s.Memory.MountTries),
+		Ledger: budget.Ledger{
+			Breakers: maps.Clone(s.Memory.Breakers), Machines: s.Memory.Machines, Trials: slices.Clone(s.Memory.Trials),
+			Spent: slices.Clone(s.Memory.Spent), Grants: maps.Clone(s.Memory.Grants), Workloads: maps.Clone(s.Memory.Workloads),
+		},
+		Cleared: maps.Clone(s.Memory.Cleared), Idle: maps.Clone(s.Memory.Idle), MountHolds: maps.Clone(s.Memory.MountHolds), MountTries: maps.Clone(s.Memory.MountTries),
 	}
 	return c
 }
@@ -152,8 +156,8 @@ func TestDecideIsPure(t *testing.T) {
 		w.now = w.now.Add(time.Duration(rapid.IntRange(0, 120).Draw(t, "pause")) * time.Second)
 		s := w.snapshot()
 		before := freeze(s)
-		one := Decide(s, w.now)
-		if diff := cmp.Diff(before, s, cmpopts.EquateComparable(volume.Drivers{}), cmp.AllowUnexported(Memory{})); diff != "" {
+		one := decide(s, w.now)
+		if diff := cmp.Diff(before, freeze(s), cmpopts.EquateComparable(volume.Drivers{})); diff != "" {
 			t.Fatalf("the snapshot was changed:\n%s", diff)
 		}
 		rng := rand.New(rand.NewPCG(1, uint64(len(s.Verdicts))))
@@ -164,7 +168,7 @@ func TestDecideIsPure(t *testing.T) {
 		for _, vas := range s.Attachments {
 			rng.Shuffle(len(vas), func(i, j int) { vas[i], vas[j] = vas[j], vas[i] })
 		}
-		if diff := cmp.Diff(one, Decide(s, w.now), cmp.AllowUnexported(Memory{})); diff != "" {
+		if diff := cmp.Diff(one, decide(s, w.now)); diff != "" {
 			t.Fatalf("another order, another decision:\n%s", diff)
 		}
 	})
@@ -234,7 +238,7 @@ func TestMoreEvidenceNeverMovesLess(t *testing.T) {
 	fences := map[string][]string{"a volume fence": sidecarFences, "a network fence": sidecarFences, "a power fence": clusterFences}
 	for name, tc := range map[string]struct{ less, more func(*world) }{
 		"a power fence":     {lines("policy fence=none"), lines("policy fence=power")},
-		"a volume fence":    {lines("policy fence=none"), lines("policy fence=unpublish")},
+		"a volume fence":    {lines("policy fence=none"), lines("policy fence=detach")},
 		"a network fence":   {lines("policy fence=none"), lines("policy fence=network")},
 		"trust in deletion": {lines(), lines("policy trust-node-deletion")},
 		"machines are off": {lines(), func(w *world) {
@@ -257,9 +261,9 @@ func TestMoreEvidenceNeverMovesLess(t *testing.T) {
 			}
 			w := drawRoomyWorld(t, among)
 			tc.less(w)
-			before := movedPods(Decide(w.snapshot(), w.now))
+			before := movedPods(decide(w.snapshot(), w.now))
 			tc.more(w)
-			d := Decide(w.snapshot(), w.now)
+			d := decide(w.snapshot(), w.now)
 			after := movedPods(d)
 			// A closure that has grown may wait for a pod that its kubelet is stopping.
 			for _, a := range d.Answers {
@@ -284,7 +288,7 @@ func TestPodThatSharesNothingChangesNoOtherOutcome(t *testing.T) {
 		w := drawRoomyWorld(t, allFences)
 		outcomes := func() map[volume.Key]string {
 			all := map[volume.Key]string{}
-			for _, a := range Decide(w.snapshot(), w.now).Answers {
+			for _, a := range decide(w.snapshot(), w.now).Answers {
 				if !strings.HasSuffix(string(a.Key.Handle), "h-own") {
 					all[a.Key] = fmt.Sprint(a.Action, codes(a), renderClosure(a.Closure))
 				}
@@ -296,7 +300,7 @@ func TestPodThatSharesNothingChangesNoOtherOutcome(t *testing.T) {
 		hasLostAll := func() bool { return planNode(newClusterView(w.snapshot(), w.now), node).lostStorage }
 		hadLostAll := hasLostAll()
 		traits := drawTraits(t, node)
-		if w.policy.Fence == FenceNetwork || w.policy.Fence == FencePower {
+		if w.fence == fenceNetwork || w.fence == fencePower {
 			traits = strings.ReplaceAll(traits, optOut, "")
 		}
 		w.add("volume own", "pod a-0 on="+node+" uses=own "+traits)
@@ -324,7 +328,7 @@ func TestNoPodIsForcedWhileItCanWrite(t *testing.T) {
 		w := drawWorld(t).add("node spare", "policy max-failing-nodes=100% moves-per-minute=1000")
 		for _, a := range w.decide().Answers {
 			node := w.nodes[a.Key.Node]
-			canForce := !isReady(node) || w.policy.Fence == FenceUnpublish && *w.driver.Spec.AttachRequired && a.Closure.NoFence == ""
+			canForce := !isReady(node) || w.fence == fenceDetach && *w.driver.Spec.AttachRequired && a.Closure.NoFence == ""
 			if a.Action != ActionMove || isOff(w, node) || !canForce {
 				continue
 			}
@@ -357,7 +361,7 @@ func isOff(w *world, node *v1.Node) bool {
 }
 
 func fencesVolumes(w *world) bool {
-	return w.policy.Fence == FenceUnpublish || w.policy.Fence == FenceNetwork
+	return w.fence == fenceDetach || w.fence == fenceNetwork
 }
 
 func attaches(w *world, pv *v1.PersistentVolume) bool {

@@ -14,7 +14,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Snapshot is the input of Decide. It is read-only: the objects belong to the informers' caches.
+// Snapshot is the input of a plan. It is read-only: the objects belong to the informers' caches.
 type Snapshot struct {
 	Policy Policy
 	// Synced is false while a cache has not been filled.
@@ -25,14 +25,11 @@ type Snapshot struct {
 	// Overdue are the nodes that no longer renew their Leases, sorted.
 	Overdue  []string
 	Evidence volume.NodeEvidence
-	// Failed are the nodes that are confirmed not to respond. If it is nil, they are those of the confirmed verdicts
-	// from volume.SourceNode.
+	// Failed are the nodes that are confirmed not to respond.
 	Failed []string
 
-	// Fences are as from Config.Fences. If it is nil, Policy.Fence and the next two fields stand for them.
+	// Fences are as from Config.Fences.
 	Fences []volume.FenceOffer
-	// PowerObstacles has the failed nodes that may not be switched off, and why.
-	PowerObstacles map[string]string
 	// Sidecars has the drivers that are left to an ha-sidecar beside them.
 	Sidecars map[string]bool
 
@@ -67,6 +64,16 @@ type Snapshot struct {
 	IsMonitored func(node string) bool
 
 	Memory Memory
+}
+
+// cluster returns Cluster, or one that has only the objects of the snapshot.
+func (s *Snapshot) cluster() *placement.Cluster {
+	if s.Cluster != nil {
+		return s.Cluster
+	}
+	return placement.New(&placement.Static{
+		ByName: s.Nodes, Spaces: s.Namespaces, CSINodes: s.CSINodes, Claims: s.Claims, Volumes: s.Volumes, Attachments: s.Attachments, Pods: s.Pods,
+	})
 }
 
 // podNamed returns a pod on any node or none, or nil.

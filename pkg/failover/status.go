@@ -40,16 +40,5 @@ func (c *Controller) Explain(namespace, name string) (answers []Answer, err erro
 	return answers, nil
 }
 
-// Waits returns the delays of the last decision that end at a known time.
-func (c *Controller) Waits() (waits []status.Wait) {
-	p := c.current().plan
-	for _, vol := range p.volumes {
-		if why := vol.findings.Primary(); !why.Until.IsZero() {
-			waits = append(waits, status.Wait{Node: vol.key.Node, Reason: string(why.Reason), Message: why.Message(p.nodes[vol.key.Node].subject), Deadline: why.Until})
-		}
-	}
-	return waits
-}
-
 // PodsUsing returns the cached pods of a volume. They are read-only.
 func (c *Controller) PodsUsing(handle volume.Handle) []*v1.Pod { return c.caches.podsUsing(handle) }

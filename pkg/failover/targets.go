@@ -91,21 +91,8 @@ func (c *Controller) Targets(pv string) (targets []volume.Target, ok bool) {
 	return targets, len(targets) > 0
 }
 
-// TargetsOf is Targets for many volumes. It omits those that should not move.
-func (c *Controller) TargetsOf(pvs []string) map[string][]volume.Target {
-	all := map[string][]volume.Target{}
-	wanted := sets.New(pvs...)
-	for _, vol := range c.enforced().moving() {
-		if pv := vol.failingPV(); wanted.Has(pv) {
-			all[pv] = append(all[pv], vol.move.names.Targets()...)
-		}
-	}
-	return all
-}
-
 // Cleared reports whether the node may use the volume again despite its verdict. That is so once a
 // trial after a mass failure has moved the volume off this node, or if a pod has no other node to go to.
 func (c *Controller) Cleared(handle volume.Handle, node string) bool {
-	_, ok := c.current().plan.memory.Cleared[volume.Key{Handle: handle, Node: node}]
-	return ok
+	return c.current().plan.memory.Cleared.Has(volume.Key{Handle: handle, Node: node})
 }

@@ -280,8 +280,8 @@ func TestInconclusiveTrial(t *testing.T) {
 		}
 		w.now = w.now.Add(budget.TrialTimeout)
 		w.add(lines...)
-		if got := trial(); !slices.Equal(got, []string{"b"}) || w.memory.Breaker.State() != BreakerHalfOpen {
-			t.Errorf("%q: the breaker is %s, and the next trial moves %v, want b", lines, w.memory.Breaker.State(), got)
+		if got := trial(); !slices.Equal(got, []string{"b"}) || Breaker(w.memory.Strictest()).State() != BreakerHalfOpen {
+			t.Errorf("%q: the breaker is %s, and the next trial moves %v, want b", lines, w.memory.Strictest().State(), got)
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -130,31 +129,6 @@ func (c *Controller) affectedBy(vol volumePlan) (pods, volumes []string) {
 
 // Troubles returns the records of the last plan. They are read-only. The methods below are views of them.
 func (c *Controller) Troubles() move.Troubles { return c.current().troubles }
-
-// PendingMoves returns the failures of the last decision that are not being acted on.
-func (c *Controller) PendingMoves() (moves []status.Move) {
-	troubles := c.Troubles()
-	for _, m := range troubles.Pending() {
-		moves = append(moves, m.Word(troubles.ByNode[m.Node].Subject))
-	}
-	return moves
-}
-
-// Leaving returns, by failed node, the pods whose move or fence has passed all checks and limits. The pods are
-// read-only. ok is false during a mass failure.
-func (c *Controller) Leaving() (pods map[string][]*v1.Pod, ok bool) {
-	troubles := c.Troubles()
-	if troubles.MassFailure {
-		return nil, false
-	}
-	pods = map[string][]*v1.Pod{}
-	for node, t := range troubles.ByNode {
-		if len(t.Leaving) > 0 {
-			pods[node] = t.Leaving
-		}
-	}
-	return pods, true
-}
 
 // HasPodsToMove reports whether pods are about to be moved off a node.
 func (c *Controller) HasPodsToMove(node string) bool { return c.Troubles().ByNode[node].HasPodsToMove }

@@ -33,9 +33,9 @@ func TestLeavingNamesOnlyMovesThatPassedTheLimits(t *testing.T) {
 		s.Policy.MaxFailingNodes, s.Policy.MaxSilentNodes, s.Evidence.Silent = intstr.FromInt32(2), intstr.FromInt32(3), tc.silent
 		p, _ := makePlan(s, w.now)
 		c := &Controller{cfg: Config{Policy: Policy{Mode: ModeEnforce}}}
-		c.publish(published{troubles: c.troublesOf(p)})
-		if pods, ok := c.Leaving(); len(pods["n1"]) != tc.want || ok != tc.ok {
-			t.Errorf("%s: %d pods leave, within the limits: %t; want %d and %t", name, len(pods["n1"]), ok, tc.want, tc.ok)
+		troubles := c.troublesOf(p)
+		if pods, ok := troubles.ByNode["n1"].Leaving, !troubles.MassFailure; len(pods) != tc.want || ok != tc.ok {
+			t.Errorf("%s: %d pods leave, within the limits: %t; want %d and %t", name, len(pods), ok, tc.want, tc.ok)
 		}
 	}
 }

@@ -42,11 +42,10 @@ type clusterView struct {
 }
 
 func newClusterView(s Snapshot, now time.Time) *clusterView {
-	verdicts := worstVerdicts(s)
-	s = withDefaults(s, verdicts)
+	s.Cluster = s.cluster()
 	c := &clusterView{
 		Snapshot: s, now: now, drivers: s.Policy.drivers(), nodeNames: slices.Sorted(maps.Keys(s.Nodes)), failed: sets.New(s.Failed...),
-		verdicts: verdicts, pvByHandle: map[volume.Handle][]*v1.PersistentVolume{}, holds: map[string]hold.Hold{}, destroyed: findDestroyed(s),
+		verdicts: worstVerdicts(s), pvByHandle: map[volume.Handle][]*v1.PersistentVolume{}, holds: map[string]hold.Hold{}, destroyed: findDestroyed(s),
 		storageUses: map[move.Storage]map[string]storageUse{},
 	}
 	maps.DeleteFunc(c.verdicts, func(key volume.Key, _ volume.Verdict) bool { return isLeftToSidecar(c, key) })

@@ -48,15 +48,6 @@ type NodeTargeter interface {
 	TargetsOn(node string) [][]Target
 }
 
-// BatchTargeter is a Targeter that answers for many names at once.
-//
-// Deprecated: The controller calls Targets for each name.
-type BatchTargeter interface {
-	Targeter
-	// TargetsOf is Targets for each of pvs. It omits those that should not move.
-	TargetsOf(pvs []string) map[string][]Target
-}
-
 // WithAttacherName considers only VolumeAttachments of this attacher, which is
 // the driver's name. Required with WithTargets, since the hold is named by it.
 func WithAttacherName(name string) Option {

@@ -131,7 +131,7 @@ func TestRunNamesTheCause(t *testing.T) {
 		"fencer alone":   {NewHAController("t", client, closed, WithFencer(&fakeFencer{})), "of no use without Targets"},
 		"fence for all":  {NewHAController("t", client, closed, WithTargets(&fakeTargets{}), WithFencer(&fakeFencer{}), allDrivers), "belongs to one driver"},
 		"machine fence":  {NewHAController("t", client, closed, WithFence(volume.ScopeMachine, &fakeFencer{})), "not that of a storage fence"},
-		"nil fencer":     {NewHAController("t", client, closed, WithNetworkFencer(nil)), "needs a Fencer"},
+		"nil fencer":     {NewHAController("t", client, closed, WithFence(volume.ScopeDriver, nil)), "needs a Fencer"},
 		"nameless hold":  {NewHAController("t", client, closed, WithTargets(&fakeTargets{})), "attacher's name"},
 		"nil factory":    {NewHAController("t", client, closed, WithInformerFactory(nil)), "factory is nil"},
 		"webhooks alone": {NewHAController("t", client, closed, WithOverrideWebhooks()), "needs WithOverridePDB"},

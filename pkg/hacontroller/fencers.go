@@ -44,9 +44,6 @@ func WithFencer(f Fencer) Option {
 	return WithFence(volume.ScopeVolume, f)
 }
 
-// WithNetworkFencer is WithFence for volume.ScopeDriver.
-func WithNetworkFencer(f Fencer) Option { return WithFence(volume.ScopeDriver, f) }
-
 // WithOfferedFence adds a storage fence for the volumes that offer covers, of any driver. An attachment gets the first
 // fence that covers and accepts it. The record keeps the offer's name, so a fence that has begun stays the same.
 // An offer without Name and Covers is for the attacher's driver, as with WithFence.
@@ -80,7 +77,7 @@ func (fences storageFences) validate() error {
 		case f.Scope != volume.ScopeVolume && f.Scope != volume.ScopeDriver:
 			return fmt.Errorf("hacontroller: scope %d is not that of a storage fence", f.Scope)
 		case f.fencer == nil:
-			return errors.New("hacontroller: WithFence or WithNetworkFencer needs a Fencer")
+			return errors.New("hacontroller: WithFence needs a Fencer")
 		case f.isOfOneDriver() != (f.Covers == nil):
 			return errors.New("hacontroller: WithOfferedFence needs an offer with Name and Covers")
 		}

@@ -6,13 +6,15 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 func TestHoldAsksForARebootOnlyWhileThatHelps(t *testing.T) {
 	runCase(t, "network fence", func(t *testing.T) {
 		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
 		fencer := &fakeNetworkFencer{fakeFencer: s.fencer}
-		s.start(WithNetworkFencer(fencer))
+		s.start(WithFence(volume.ScopeDriver, fencer))
 		s.signal("a")
 		want := func(reason, lastError string) {
 			t.Helper()

@@ -54,7 +54,7 @@ func TestNetworkFenceIsNotUsedOnAReadyNode(t *testing.T) {
 	for name, pods := range map[string][]*v1.Pod{"its pod does not stop": {aPod("p", "a")}, "its pod is gone": nil} {
 		runCase(t, name, func(t *testing.T) {
 			s := newFixture(t, aNode(true), []string{"a"}, pods...)
-			s.start(WithNetworkFencer(&fakeNetworkFencer{fakeFencer: s.fencer}))
+			s.start(WithFence(volume.ScopeDriver, &fakeNetworkFencer{fakeFencer: s.fencer}))
 			s.signal("a")
 			advance(3 * DefaultEvictDeadline)
 			s.stop()
@@ -70,7 +70,7 @@ func TestNodeThatReportsNotReadyIsAskedAndNotCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := aNode(true, func(n *v1.Node) { n.Status.Conditions[0].Status = v1.ConditionFalse })
 		s := newFixture(t, node, []string{"a"}, aPod("p", "a"))
-		s.start(WithNetworkFencer(&fakeNetworkFencer{fakeFencer: s.fencer}))
+		s.start(WithFence(volume.ScopeDriver, &fakeNetworkFencer{fakeFencer: s.fencer}))
 		s.signal("a")
 		advance(3 * DefaultEvictDeadline)
 		s.stop()
@@ -86,7 +86,7 @@ func TestNetworkFenceIsLiftedBeforeTheHold(t *testing.T) {
 		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
 		cut := &fakeNetworkFencer{fakeFencer: s.fencer}
 		cut.stuck.Store(true)
-		s.start(WithNetworkFencer(cut))
+		s.start(WithFence(volume.ScopeDriver, cut))
 		s.signal("a")
 		s.exists("va-a-n1", false)
 		s.targets.withdraw("a")
@@ -115,7 +115,7 @@ func TestHoldWaitsForAFencedAddress(t *testing.T) {
 		}), []string{"a"})
 		cut := &fakeNetworkFencer{fakeFencer: s.fencer}
 		cut.shared.Store(true)
-		s.start(WithNetworkFencer(cut))
+		s.start(WithFence(volume.ScopeDriver, cut))
 		advance(10 * time.Minute)
 		if !hold.Exists(s.node(), driver) || s.eventCount("UnfenceDelayed n1") != 1 || s.eventCount("UnfenceFailed n1") != 0 {
 			t.Errorf("events %q, taints %v", s.events, s.node().Spec.Taints)
@@ -150,7 +150,7 @@ func TestNetworkFenceThatNothingCanLiftKeepsTheHold(t *testing.T) {
 func TestNetworkFenceWithoutAHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFixture(t, aNode(true, cutOffNode), []string{"a"})
-		s.start(WithNetworkFencer(&fakeNetworkFencer{fakeFencer: s.fencer}))
+		s.start(WithFence(volume.ScopeDriver, &fakeNetworkFencer{fakeFencer: s.fencer}))
 		advance(time.Minute)
 		if s.fencer.lifted() != 0 {
 			t.Error("the node got access back, and nothing shows that it is clean")
@@ -170,7 +170,7 @@ func TestNetworkFenceIsLiftedThoughTheNodeWasDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
 		cut := &fakeNetworkFencer{fakeFencer: s.fencer}
-		s.start(WithNetworkFencer(cut))
+		s.start(WithFence(volume.ScopeDriver, cut))
 		s.signal("a")
 		s.exists("va-a-n1", false)
 		s.targets.withdraw("a")
@@ -192,7 +192,7 @@ func TestNetworkFenceIsNotLiftedWhileACallIsInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFixture(t, aNode(false, shutDown), []string{"a"}, aPod("p", "a"))
 		s.fencer.hang = make(chan struct{})
-		s.start(WithNetworkFencer(&fakeNetworkFencer{fakeFencer: s.fencer}), WithFenceTimeout(time.Hour))
+		s.start(WithFence(volume.ScopeDriver, &fakeNetworkFencer{fakeFencer: s.fencer}), WithFenceTimeout(time.Hour))
 		s.signal("a")
 		advance(time.Minute)
 		s.targets.withdraw("a")
@@ -216,7 +216,7 @@ func TestNetworkFenceHoldsAllVolumesThatItCutsOff(t *testing.T) {
 			s.fencer.hang = make(chan struct{})
 			fence := WithFencer(s.fencer)
 			if network {
-				fence = WithNetworkFencer(&fakeNetworkFencer{fakeFencer: s.fencer})
+				fence = WithFence(volume.ScopeDriver, &fakeNetworkFencer{fakeFencer: s.fencer})
 			}
 			s.start(fence)
 			s.signal("a")
@@ -237,7 +237,7 @@ func TestNetworkFenceDoesNotWaitForAVolumeThatItCutsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
 		s.client.Add(append(aVolume("b"), aPod("q", "b"))...)
-		s.start(WithNetworkFencer(&fakeNetworkFencer{fakeFencer: s.fencer}),
+		s.start(WithFence(volume.ScopeDriver, &fakeNetworkFencer{fakeFencer: s.fencer}),
 			WithRecovery(func(handle volume.Handle, _ string) bool { return handle == "h-a" }),
 			WithNodeClean(func(handle volume.Handle, _ string, _ time.Time) bool { return handle == "h-a" }))
 		s.signal("a")

@@ -39,7 +39,7 @@ func withPeer(t *testing.T, more ...*v1.Pod) *fixture {
 }
 
 func (s *fixture) startWithPeers() {
-	s.start(WithNetworkFencer(&fakeNetworkFencer{fakeFencer: s.fencer}), WithStrictScope(), WithPeers())
+	s.start(WithFence(volume.ScopeDriver, &fakeNetworkFencer{fakeFencer: s.fencer}), WithStrictScope(), WithPeers())
 }
 
 func (s *fixture) markPeer(key, value string) {

@@ -37,7 +37,7 @@ func (w *cluster) wantMessage(prefix, part string) {
 func TestDeclaredFenceIsCalledThoughTheMachineIsOff(t *testing.T) {
 	for name, with := range map[string]func(*fakeFencer) Option{
 		"unpublish": func(f *fakeFencer) Option { return WithFencer(f) },
-		"network":   func(f *fakeFencer) Option { return WithNetworkFencer(&fakeNetworkFencer{fakeFencer: f}) },
+		"network":   func(f *fakeFencer) Option { return WithFence(volume.ScopeDriver, &fakeNetworkFencer{fakeFencer: f}) },
 	} {
 		runCase(t, name, func(t *testing.T) {
 			s := newFixture(t, aNode(false, shutDown), []string{"a"}, aPod("p", "a"))

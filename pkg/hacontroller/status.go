@@ -118,15 +118,7 @@ func (s *shown) withdraw(existing sets.Set[types.UID]) {
 	}
 }
 
-// Operations returns the moves that are under way, oldest first.
-func (hac *HAController) Operations() (moves []status.Move) {
-	for _, m := range hac.Progress() {
-		moves = append(moves, m.Word(move.Subject{}))
-	}
-	return moves
-}
-
-// Progress is Operations for the reports of ha-sidecar, which word each remedy for its node.
+// Progress returns the moves that are under way, oldest first.
 func (hac *HAController) Progress() (moves []move.Progress) {
 	hac.mu.Lock()
 	all := slices.Collect(maps.Values(hac.progress))

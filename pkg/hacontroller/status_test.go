@@ -13,16 +13,24 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
+
+func (s *fixture) operations() (moves []status.Move) {
+	for _, m := range s.hac.Progress() {
+		moves = append(moves, m.Word(move.Subject{}))
+	}
+	return moves
+}
 
 // wantOperation checks the only operation: its step and reason, and a part of its message. "" is for none.
 func (s *fixture) wantOperation(want, message string) {
 	s.t.Helper()
 	synctest.Wait()
 	var got, full string
-	for _, m := range s.hac.Operations() {
+	for _, m := range s.operations() {
 		got, full = got+strings.TrimSpace(string(m.Step)+" "+m.Reason), m.Message
 	}
 	if got != want || !strings.Contains(full, message) || message == "" && full != "" {
@@ -45,7 +53,7 @@ func TestOperationsFollowAnEviction(t *testing.T) {
 		s.failWrites("nothing", nil)
 		advance(time.Second)
 		s.wantOperation("Evicting DisruptionBudget", "The disruption budget db needs 2 healthy pods")
-		if m := s.hac.Operations()[0]; fmt.Sprint(m.Node, m.Pods, m.Volumes) != "n1[ns/p] [a]" || !m.Since.Equal(began) {
+		if m := s.operations()[0]; fmt.Sprint(m.Node, m.Pods, m.Volumes) != "n1[ns/p] [a]" || !m.Since.Equal(began) {
 			t.Errorf("%+v", m)
 		}
 		s.allow("p")
@@ -64,7 +72,7 @@ func TestConflictIsNoErrorOfAnOperation(t *testing.T) {
 		s.failWrites("patch nodes", apierrors.NewConflict(v1.Resource("nodes"), "n1", errors.New("the object has been modified")))
 		s.failover()
 
-		if m := s.hac.Operations()[0]; m.Step != status.Holding || m.Message != "" {
+		if m := s.operations()[0]; m.Step != status.Holding || m.Message != "" {
 			t.Errorf("%+v", m)
 		}
 	})
@@ -84,12 +92,12 @@ func TestOperationsFollowAFence(t *testing.T) {
 		s.remove(podsGVR, "ns", "p")
 		s.wantOperation("Detaching", "")
 
-		began := s.hac.Operations()[0].Since
+		began := s.operations()[0].Since
 		s.stop()
 		advance(time.Minute)
 		s.failover()
 		s.wantOperation("Detaching", "")
-		if since := s.hac.Operations()[0].Since; !since.Equal(began) {
+		if since := s.operations()[0].Since; !since.Equal(began) {
 			t.Errorf("the next leader dates the move %v, want %v", since, began)
 		}
 	})

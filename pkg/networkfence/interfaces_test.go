@@ -9,6 +9,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -58,7 +59,7 @@ func TestFenceBlocksEveryAddressOfTheNode(t *testing.T) {
 				f.wantCalls("fence [" + c.want + "] map[clusterID:one] map[key:k] recorded")
 				f.wantHeld("n2", false)
 				pods := []status.Pod{{Node: "n1", DeadNode: status.Outcome{Result: status.Moves, Way: status.Fence}}}
-				if f.fencer.Qualify(pods); pods[0].DeadNode.Protected() != c.protected {
+				if move.Qualify(pods, f.fencer.Caveats()); pods[0].DeadNode.Protected() != c.protected {
 					f.t.Errorf("the forecast is %+v", pods[0].DeadNode)
 				}
 			})

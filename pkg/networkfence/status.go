@@ -76,10 +76,7 @@ func (f *Fencer) Problems() (problems []status.Problem) {
 	})
 }
 
-// Qualify marks the forecasts that rely on a guessed address as unproven.
-func (f *Fencer) Qualify(pods []status.Pod) { move.Qualify(pods, f.Caveats()) }
-
-// Caveats returns the check behind Qualify.
+// Caveats returns a check that marks the forecasts which rely on a guessed address as unproven.
 func (f *Fencer) Caveats() move.Check {
 	return func(pod *status.Pod, scenario move.Scenario, way status.Way) []move.Caveat {
 		if scenario == move.LostPath || way != status.Fence || !f.isGuess(pod.Node) {

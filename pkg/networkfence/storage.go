@@ -98,25 +98,6 @@ func (f *Fencer) checkSetup(node *v1.Node, source *v1.CSIPersistentVolumeSource)
 	return f.cfg.Cluster.Driver.Check(fence)
 }
 
-// Plan returns the fence that would cut a node off from a volume, and whether its addresses are a guess. It writes
-// nothing and needs no Run, so a test of the fence can use it.
-func (f *Fencer) Plan(ctx context.Context, node *v1.Node, source *v1.CSIPersistentVolumeSource) (fence volume.NetworkFence, assumed bool, err error) {
-	if err := f.awaitCaches(ctx); err != nil {
-		return fence, false, err
-	}
-
-	fence, err = f.fenceOf(node, source)
-	if err != nil {
-		return fence, false, err
-	}
-
-	fence.CIDRs, assumed, err = f.chooseAddresses(ctx, node)
-	if err != nil {
-		return fence, false, fmt.Errorf("choosing the addresses of node %s: %w", node.Name, err)
-	}
-	return fence, assumed, nil
-}
-
 // Acknowledged reports whether Fence has succeeded for an attachment.
 func (f *Fencer) Acknowledged(va *storagev1.VolumeAttachment) bool {
 	uid, _ := f.acknowledged.Load(va.Name)

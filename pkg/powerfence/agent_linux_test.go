@@ -140,7 +140,7 @@ func TestCrashOfABuiltInAgentIsNotOff(t *testing.T) {
 		d, dir := script(t, body+"; exit 2")
 		check(os.Rename(d.agent, filepath.Join(dir, agentspec.Program)))
 		t.Setenv("PATH", dir)
-		d.platform = findPlatform(agentspec.Redfish, false)
+		d.platform = findPlatform(agentspec.Redfish)
 		if err := runAgent(t.Context(), d, actionStatus); isReadsOff(err) != off {
 			t.Errorf("%s: error %v", body, err)
 		}

@@ -14,25 +14,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
-// findPlatform returns the built-in agent of that name, or nil. A program of that name comes first, because power
-// files are older than the built-in agents. With forImage the file will be used elsewhere, so local programs do not count.
-func findPlatform(name string, forImage bool) *agentspec.Platform {
+// findPlatform returns the built-in agent of that name, or nil.
+func findPlatform(name string) *agentspec.Platform {
 	platform, known := agentspec.Lookup(strings.ToLower(name))
 	if !known {
 		return nil
 	}
-
-	if path, err := lookPath(name); err == nil && !forImage && !isAWSCommand(path) {
-		return nil
-	}
-
 	return &platform
-}
-
-// isAWSCommand recognizes Amazon's command line tool, which is no agent, by the program that is installed with it.
-func isAWSCommand(path string) bool {
-	_, err := os.Stat(path + "_completer")
-	return err == nil && filepath.Base(path) == agentspec.AWS
 }
 
 func (d device) isBuiltIn() bool { return d.platform != nil }

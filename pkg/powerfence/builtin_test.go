@@ -1,7 +1,6 @@
 package powerfence
 
 import (
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -37,19 +36,6 @@ func TestWrongParameterOfABuiltInAgentIsRefusedWithItsLine(t *testing.T) {
 	}
 }
 
-func TestScriptKeepsTheNameOfABuiltInAgent(t *testing.T) {
-	installAgents(t)
-	builtIn := must(parseFile([]byte(vSphereEntry))).templates[0].device
-	dir := installAgents(t, "vsphere")
-	own := must(parseFile([]byte(vSphereEntry))).templates[0].device
-	if !builtIn.isBuiltIn() || own.isBuiltIn() || own.agent != filepath.Join(dir, "vsphere") {
-		t.Errorf("the agents are %s and %s", builtIn.agent, own.agent)
-	}
-	if own.target() == builtIn.target() {
-		t.Error("the test of one would prove the other")
-	}
-}
-
 func TestBuiltInAWSAgentSparesLocalDisksWhateverTheProviderID(t *testing.T) {
 	installAgents(t)
 	f := must(parseFile([]byte("devices: [{node: n0, agent: AWS, parameters: {region: eu-west-1, plug: i-01234567}}]")))
@@ -58,9 +44,11 @@ func TestBuiltInAWSAgentSparesLocalDisksWhateverTheProviderID(t *testing.T) {
 	}
 }
 
-func TestAmazonsCommandIsNotTakenForAnAgent(t *testing.T) {
-	if installAgents(t, "aws", "aws_completer"); findPlatform("aws", false) == nil {
-		t.Error("the command would be run")
+func TestProgramOnThePathDoesNotReplaceABuiltInAgent(t *testing.T) {
+	installAgents(t, "aws")
+	f := must(parseFile([]byte("devices: [{node: n0, agent: aws, parameters: {region: eu-west-1, plug: i-01234567}}]")))
+	if !f.byName["n0"][0].isBuiltIn() {
+		t.Error("the program would be run")
 	}
 }
 

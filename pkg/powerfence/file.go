@@ -214,7 +214,7 @@ func parseDevice(entry *yaml.Node, fields map[string]*yaml.Node, forImage bool) 
 
 	name := strings.TrimSpace(fields["agent"].Value)
 	timeout := defaultTimeout
-	d.platform = findPlatform(name, forImage)
+	d.platform = findPlatform(name)
 	if d.isBuiltIn() {
 		d.agent = d.platform.Name
 		timeout = d.platform.Timeout

@@ -216,11 +216,8 @@ func (c *Controller) findSilentDevices(t trust) (problems []status.Problem) {
 	return problems
 }
 
-// Qualify adds to the forecasts of a power fence what is no obstacle to trying it: its delay, a missing test or
-// answer, calls that fail, and a device that loses power with its machine.
-func (c *Controller) Qualify(pods []status.Pod) { move.Qualify(pods, c.Caveats()) }
-
-// Caveats returns the check behind Qualify, for one round of forecasts.
+// Caveats returns the check for one round of forecasts. It finds what is no obstacle to trying a power fence: its delay,
+// a missing test or answer, calls that fail, and a device that loses power with its machine.
 func (c *Controller) Caveats() move.Check {
 	t := c.trust()
 	type question struct {

@@ -25,9 +25,6 @@ type Driver interface {
 
 // Capabilities are those of the driver that shape an expansion.
 type Capabilities struct {
-	// OfflineOnly is what the driver declares. Some declare it wrongly, so the driver is asked regardless, and only its
-	// refusal makes an expansion wait.
-	OfflineOnly           bool
 	SingleNodeMultiWriter bool
 }
 
@@ -61,7 +58,7 @@ type Config struct {
 	Moving func(volume.Handle) bool
 	// Expanded is called when a volume has grown. It must not block.
 	Expanded func(*v1.PersistentVolume)
-	// Order orders the calls with those of other controllers, and wakes an offline expansion. callorder.New creates it.
+	// Order orders the calls with those of other controllers, and wakes an offline expansion.
 	Order *order.Table
 	// Panics counts the reconciles that panic. Those are retried.
 	Panics interface{ Inc() }

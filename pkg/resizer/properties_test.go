@@ -60,7 +60,7 @@ func TestRandomHistoriesEndAsRequested(t *testing.T) {
 			if !recovery {
 				f.withoutRecovery()
 			}
-			f.cfg.Driver, f.caps.OfflineOnly = &strictDriver{f: f, recovery: recovery}, seed%5 == 0
+			f.cfg.Driver = &strictDriver{f: f, recovery: recovery}
 			f.conn.Lag = map[string]time.Duration{claims: time.Duration(random.IntN(3)) * time.Second, volumes: time.Duration(random.IntN(3)) * time.Second}
 			f.driver.set(behaviour{onNode: onNode})
 			f.start()

@@ -73,9 +73,8 @@ func TestOfflineExpansionWaitsForTheUnpublish(t *testing.T) {
 	})
 }
 
-func TestDriverThatDeclaresOfflineIsAsked(t *testing.T) {
+func TestDriverIsAskedToExpandAVolumeInUse(t *testing.T) {
 	test(t, requested(2), func(f *fixture) {
-		f.caps.OfflineOnly = true
 		f.published.Store(true)
 		f.start()
 		f.wantState(expanded(2))

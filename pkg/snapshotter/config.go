@@ -61,7 +61,7 @@ type Config struct {
 	Restores func(snapshotID string) bool
 	// Changed is called when a snapshot of a volume was created or deleted. It must not block.
 	Changed func(volume.Handle)
-	// Order orders the calls with those of other controllers. callorder.New creates it.
+	// Order orders the calls with those of other controllers.
 	Order *order.Table
 	// Panics counts the reconciles that panic. Those are retried.
 	Panics interface{ Inc() }

@@ -15,7 +15,6 @@ const (
 	NoLeader    = "NoLeader"
 	NoEndpoint  = "NoEndpoint"
 	Unreachable = "Unreachable"
-	TooOld      = "TooOld"
 	OneReplica  = "OneReplica"
 	DownUnread  = "DownUnread"
 )

@@ -42,7 +42,7 @@ func TestVersion1IsUnchanged(t *testing.T) {
 	fmt.Fprintln(&got, LostPath, DeadNode)
 	fmt.Fprintln(&got, PodScheduled, PodStarted, PodReady)
 	fmt.Fprintln(&got, Waiting, Refused, Observed, Holding, Evicting, Fencing, Deleting, Detaching)
-	fmt.Fprintln(&got, NoLeader, NoEndpoint, Unreachable, TooOld, OneReplica, LeaseBlocked, NotEnforcing, MissingPermission, FenceUnusable, UnknownDriver)
+	fmt.Fprintln(&got, NoLeader, NoEndpoint, Unreachable, OneReplica, LeaseBlocked, NotEnforcing, MissingPermission, FenceUnusable, UnknownDriver)
 	fmt.Fprintln(&got, PowerDeviceUnreachable, TimeoutExceedsDrain, HoldNotTolerated, UnknownAnnotation, MisplacedAnnotation, InvalidAnnotation)
 	listed := map[reflect.Type]bool{}
 	describe(&got, reflect.TypeFor[Status](), listed)

@@ -13,10 +13,6 @@ type NodeEvidence struct {
 	Silent []string
 	// ReadsOff are those of them that a proven power device reads as off.
 	ReadsOff []string
-	// Returning are the nodes that have failed in silence, and are neither among Silent nor Ready again.
-	//
-	// Deprecated: pkg/health leaves it empty. The limits exclude such a node by its hold.
-	Returning []string
 	// Filtered are the nodes that work, and whose ports cannot be reached.
 	Filtered []string
 	// Alive has the nodes whose Leases are late, and whose pods probably still work.
@@ -53,15 +49,6 @@ func (e NodeEvidence) IsRebooting(node string) bool { return !e.Rebooting[node].
 
 // IsSilent reports whether a node is among Silent.
 func (e NodeEvidence) IsSilent(node string) bool { return hasSorted(e.Silent, node) }
-
-// SilentFailures returns the nodes that count against the limit on silent nodes. A returning node does only if it is
-// empty: it then opens no circuit breaker, and nothing is fenced that answers.
-//
-// Deprecated: Use Silent.
-func (e NodeEvidence) SilentFailures(hasPods func(node string) bool) []string {
-	empty := slices.DeleteFunc(slices.Clone(e.Returning), hasPods)
-	return slices.Sorted(slices.Values(slices.Concat(e.Silent, empty)))
-}
 
 // IsReadOff reports whether a node is among ReadsOff.
 func (e NodeEvidence) IsReadOff(node string) bool { return hasSorted(e.ReadsOff, node) }

@@ -44,35 +44,13 @@ func run(oldDir, newDir string, patterns []string) error {
 			fmt.Printf("%s: removed\n", path)
 			continue
 		}
-		for _, change := range apidiff.Changes(was.Types, renamedTo(was.Types, is.Types)).Changes {
+		for _, change := range apidiff.Changes(was.Types, is.Types).Changes {
 			if !change.Compatible {
 				fmt.Printf("%s.%s\n", path, change.Message)
 			}
 		}
 	}
 	return nil
-}
-
-// renamedTo follows a package that keeps all its old names, with its types as aliases of the one
-// package that it imports. apidiff would report each alias as a changed type.
-func renamedTo(was, is *types.Package) *types.Package {
-	renamed := is
-	for _, name := range was.Scope().Names() {
-		if !was.Scope().Lookup(name).Exported() {
-			continue
-		}
-		switch obj := is.Scope().Lookup(name).(type) {
-		case nil:
-			return is
-		case *types.TypeName:
-			named, ok := types.Unalias(obj.Type()).(*types.Named)
-			if !ok || len(is.Imports()) != 1 || named.Obj().Pkg() != is.Imports()[0] {
-				return is
-			}
-			renamed = is.Imports()[0]
-		}
-	}
-	return renamed
 }
 
 // forgetFolder lets an internal package move. A caller can name its types only through exported aliases, but apidiff

@@ -52,7 +52,7 @@ func buildSidecarFence(d deps, c *controllers, kind *fenceKind) ([]task, error) 
 	}
 
 	classes := classfence.New(classfence.Config{Drivers: d.drivers, Informers: d.shared})
-	c.testResults, err = d.newTestResults(classes, kind.testedAs, c.fences[0].knowsAllAddresses)
+	c.testResults, err = d.newTestResults(classes, classfence.Kind(kind.name), c.fences[0].knowsAllAddresses)
 	if err != nil {
 		return nil, err
 	}

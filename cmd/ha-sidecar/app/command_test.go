@@ -25,7 +25,7 @@ func runMain(t *testing.T, args ...string) (code int, stdout, stderr string) {
 }
 
 // enforce is a valid command line that moves pods.
-var enforce = []string{"--failover-mode=enforce", "--fence=unpublish"}
+var enforce = []string{"--failover-mode=enforce", "--fence=detach"}
 
 // An invalid command line exits with 2 and one line that names the flag and what to do.
 func TestInvalidCommandLines(t *testing.T) {
@@ -136,7 +136,7 @@ func TestInvalidCommandLines(t *testing.T) {
 		{[]string{"--power-config=power.yaml"}, []string{"unknown flag: --power-config"}},
 		{[]string{"cluster", "now"}, []string{`unexpected argument "now"`, "see ha-sidecar cluster --help"}},
 		{[]string{"cluster", "--csi-address=/csi.sock"}, []string{"unknown flag: --csi-address"}},
-		{[]string{"cluster", "--fence=unpublish"}, []string{"unknown flag: --fence"}},
+		{[]string{"cluster", "--fence=detach"}, []string{"unknown flag: --fence"}},
 		{[]string{"cluster", "--max-silent-nodes=50%"}, []string{"--max-silent-nodes=50%", "49%"}},
 		{[]string{"cluster", "--max-silent-nodes=0"}, []string{"at least 1"}},
 		{[]string{"cluster", "--leader-election=false"}, []string{"unknown flag: --leader-election"}},

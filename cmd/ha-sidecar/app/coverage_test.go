@@ -94,12 +94,12 @@ func TestYoungerOfTwoClustersExits(t *testing.T) {
 
 func TestSidecarStatesWhatIsInEffect(t *testing.T) {
 	for flags, want := range map[string]string{
-		"": "observe none",
-		"--failover-mode=enforce --fence=unpublish":       "enforce unpublish",
-		"--failover-mode=enforce --fence=network":         "enforce none", // the driver does not serve it
-		"--failover-mode=off --fence=unpublish":           "off none",
-		"--controllers=health,failover --fence=unpublish": "off none",
-		"--controllers=resizer":                           "off none",
+		"":                                       "observe none",
+		"--failover-mode=enforce --fence=detach": "enforce detach",
+		"--failover-mode=enforce --fence=network":      "enforce none", // the driver does not serve it
+		"--failover-mode=off --fence=detach":           "off none",
+		"--controllers=health,failover --fence=detach": "off none",
+		"--controllers=resizer":                        "off none",
 	} {
 		r := sidecarReporter(t, strings.Fields(flags)...)
 		if got := r.built.statement(r.opts); got.Mode+" "+got.Fence != want {

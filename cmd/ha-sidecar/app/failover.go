@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
@@ -52,7 +51,7 @@ func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&f.MaxFailingNodes, "max-failing-nodes", f.MaxFailingNodes, "circuit breaker: number or percentage of nodes that may fail at once")
 	fs.StringVar(&f.MaxSilentNodes, "max-silent-nodes", f.MaxSilentNodes, "the same for nodes that answer nothing, as in a lost rack; below half")
 	fs.DurationVar(&f.Policy.StormCooldown, "storm-cooldown", f.Policy.StormCooldown, "pause of the open circuit breaker before a trial move")
-	fs.DurationVar(&f.Policy.HoldOff, "hold-off", f.Policy.HoldOff, "pause after a start or change of leader; must cover the old --timeout; unless it is given, a former standby fences a dead node at once")
+	fs.DurationVar(&f.Policy.HoldOff, "hold-off", f.Policy.HoldOff, "pause after a start or change of leader; must cover the old --timeout; unless it is raised, a former standby fences a dead node at once")
 	fs.IntVar(&f.Policy.MovesPerMinute, "moves-per-minute", f.Policy.MovesPerMinute, "most pods moved per minute")
 	b := &f.Policy.Backoff
 	fs.IntVar(&b.Free, "workload-free-moves", b.Free, "consecutive moves of a workload without backoff")
@@ -101,20 +100,22 @@ func (o *Options) failoverIsOff() bool { return o.Failover.Mode == string(failov
 
 func (o *Options) enforces() bool { return o.Failover.Mode == string(failover.ModeEnforce) }
 
-// policy builds the failover policy from the flags. It has no fence, since fenceOffers lists those.
+// policy builds the failover policy from the flags.
 func (o *Options) policy(drivers volume.Drivers) failover.Policy {
 	policy := o.Failover.Policy
 	policy.Drivers = drivers
 	policy.Mode = failover.Mode(o.Failover.Mode)
-	policy.Fence = failover.FenceNone
 	policy.MaxFailingNodes = intstr.Parse(o.Failover.MaxFailingNodes)
 	if share := o.Failover.MaxSilentNodes; share != "" {
 		policy.MaxSilentNodes = intstr.Parse(share)
 	}
 
 	policy.StormWindow = health.ConfirmedWithin(o.Health.Interval, o.Health.Confirmations, o.Health.ConfirmAfter)
-	policy.EarlyTrial = !o.given("storm-cooldown")
-	policy.StandbySkipsHoldOff = !o.given("hold-off")
+
+	// A user who asks for a longer pause than the default has a reason that no shortcut knows.
+	defaults := failover.DefaultPolicy("")
+	policy.EarlyTrial = policy.StormCooldown <= defaults.StormCooldown
+	policy.StandbySkipsHoldOff = policy.HoldOff <= defaults.HoldOff
 	return policy
 }
 
@@ -141,13 +142,9 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 	if err != nil {
 		return nil, err
 	}
-	statefulSets, err := kube.NewStatefulSetInformer(d.clients.Work)
-	if err != nil {
-		return nil, err
-	}
 
 	cfg := failover.Config{
-		Policy: policy, Fences: fences, Verdicts: c.monitor, Leases: c.monitor, Evidence: c.monitor, StatefulSets: statefulSets, Informers: d.shared,
+		Policy: policy, Fences: fences, Verdicts: c.monitor, Leases: c.monitor, Evidence: c.monitor, Informers: d.shared,
 		Plans: c, Failing: failing, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	}
 	if d.driver == nil {
@@ -173,7 +170,7 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 		}
 		tasks = append(tasks, more...)
 
-		tolerations, err := buildTolerations(d, c, statefulSets.GetStore())
+		tolerations, err := buildTolerations(d, c)
 		if err != nil {
 			return nil, err
 		}
@@ -184,7 +181,7 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 		tasks = append(tasks, resignTask(d, c))
 	}
 
-	more, err := buildSurvey(d, c, statefulSets)
+	more, err := buildSurvey(d, c)
 	return c.afterTestResults(append(tasks, more...)), err
 }
 

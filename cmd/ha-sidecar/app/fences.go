@@ -1,7 +1,6 @@
 package app
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -15,7 +14,6 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
@@ -35,9 +33,9 @@ var fenceTable = []*fenceKind{
 }
 
 // noFence is the kind of a process without a fence.
-var noFence = &fenceKind{name: string(failover.FenceNone)}
+var noFence = &fenceKind{name: coverage.NoFence}
 
-// fenceKind is a row of fenceTable. name, scope and build are required.
+// fenceKind is a row of fenceTable. name, scope and build are required. The name of a storage fence is a classfence.Kind.
 //
 // A storage fence runs beside a driver, where --fence selects it, unless it is declared. A machine fence is a controller
 // of ha-sidecar cluster, and has its own flags for that.
@@ -45,11 +43,9 @@ type fenceKind struct {
 	name  string
 	scope volume.FenceScope
 	build func(deps, *controllers) (fence, error)
-	// declared marks a storage fence of ha-sidecar cluster, which a StorageClass selects. Its name is a classfence.Kind,
-	// and its build may use controllers.classes.
+	// declared marks a storage fence of ha-sidecar cluster, which a StorageClass selects. Its build may use
+	// controllers.classes.
 	declared bool
-	// testedAs is the name under which fence test stores its results for a fence beside a driver.
-	testedAs classfence.Kind
 	// hasPeers is true if the ha-sidecars of several drivers fence a node together, for a pod with volumes of each.
 	hasPeers bool
 	// timeout is how long the fence may take to answer before the move escalates to the power fence.
@@ -195,7 +191,7 @@ func fenceControllers() (rows []descriptor) {
 // fenceChoices lists the given values of --fence and then the storage fences, for a sentence.
 func fenceChoices(names ...string) string {
 	for _, kind := range sidecarFences() {
-		names = append(names, kind.word())
+		names = append(names, kind.name)
 	}
 	return alternatives(names)
 }
@@ -218,7 +214,7 @@ func (o *Options) fence() *fenceKind {
 	}
 
 	for _, kind := range fenceTable {
-		if slices.Contains([]string{kind.word(), kind.name}, o.Failover.Fence) && !kind.declared {
+		if kind.name == o.Failover.Fence && !kind.declared {
 			return kind
 		}
 	}
@@ -243,10 +239,6 @@ func (o *Options) validateFences(errs *flagErrors) {
 	err := o.checkFenceChoice()
 	errs.addIf(err != nil, "%w", err)
 }
-
-// word returns the name that users know the fence by, both beside a driver and in ha-sidecar cluster. k.name may be an
-// older name, which a sidecar still writes on its Lease.
-func (k *fenceKind) word() string { return cmp.Or(string(k.testedAs), k.name) }
 
 // checkFenceChoice fails if this kind of process cannot have the selected fence.
 func (o *Options) checkFenceChoice() error {

@@ -43,7 +43,7 @@ func TestStorageFenceIsOneFileAndOneRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, pulled := newClusterFixture(t), make(cable)
 		addFence(t, &fenceKind{name: "cable", scope: volume.ScopeVolume, build: func(deps, *controllers) (fence, error) { return fence{fencer: pulled}, nil }})
-		f.startSidecar(socket, "--failover-mode=enforce", "--fence=cable")
+		f.startSidecar(socket, "--failover-mode=enforce", "--fence=cable", "--require-proof=false")
 		f.hangNode()
 		if f.wait(20 * time.Second); !f.podExists() {
 			t.Fatal("the pod has left before the fence was acknowledged")

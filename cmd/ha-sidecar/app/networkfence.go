@@ -11,7 +11,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/peerfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/networkfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -23,7 +22,7 @@ type NetworkFenceOptions struct {
 
 // networkFence cuts a node off from all volumes of the driver, with NetworkFence of csi-addons.
 var networkFence = &fenceKind{
-	name: string(failover.FenceNetwork), scope: volume.ScopeDriver, testedAs: classfence.Network, build: buildNetworkFence,
+	name: string(classfence.Network), scope: volume.ScopeDriver, build: buildNetworkFence,
 	addFlags: (*Options).addNetworkFenceFlags, validate: (*Options).validateNetworkFence,
 	driverRights: permissions.NetworkFence, hasPeers: true,
 	reaches: func(node *v1.Node, source *v1.CSIPersistentVolumeSource) error {
@@ -52,7 +51,7 @@ func (o *Options) configureAddons(cfg *csiclient.Config) {
 }
 
 func (o *Options) validateNetworkFence(errs *flagErrors) {
-	if o.Failover.Fence != string(failover.FenceNetwork) && !o.Cluster.Enabled {
+	if o.Failover.Fence != string(classfence.Network) && !o.Cluster.Enabled {
 		errs.addIf(o.CSIAddonsAddress != "", "--csi-addons-address needs --fence=network")
 		errs.addIf(len(o.NetworkFence.Addresses) > 0, "--fence-addresses needs --fence=network")
 	}

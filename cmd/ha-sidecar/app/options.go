@@ -116,7 +116,7 @@ func NewOptions() *Options {
 			SuspectFor: 10 * time.Minute, LegacyAbnormal: string(health.LegacyReport), LeaseGrace: 20 * time.Second,
 		},
 		Failover: FailoverOptions{
-			Mode: string(policy.Mode), Fence: string(policy.Fence), MaxFailingNodes: policy.MaxFailingNodes.String(), Policy: policy,
+			Mode: string(policy.Mode), Fence: noFence.name, MaxFailingNodes: policy.MaxFailingNodes.String(), Policy: policy,
 			EvictDeadline: time.Minute, EvictGraceMax: 30 * time.Second, NodeFailure: nodeNotReady, ReconnectTimeout: time.Minute, RequireProof: true,
 		},
 		Leader: LeaderOptions{

@@ -21,14 +21,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // powerFence switches the machine of a failed node off.
 var powerFence = &fenceKind{
-	name: string(failover.FencePower), scope: volume.ScopeMachine, build: buildPowerFence,
+	name: "power", scope: volume.ScopeMachine, build: buildPowerFence,
 	addFlags: (*Options).addPowerFlags, validate: (*Options).validatePower, command: newPowerCommand,
 	selected:     func(o *Options) bool { return o.Cluster.PowerConfig != "" },
 	notInSidecar: "a machine's power has one owner: run ha-sidecar cluster with --power-config, whose taint this sidecar acts on",

@@ -14,11 +14,9 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/client-go/tools/cache"
 	"k8s.io/component-base/metrics"
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
@@ -30,12 +28,12 @@ import (
 )
 
 // buildSurvey creates the leader's side of ha-sidecar status. Without an endpoint, only the history of moves is kept.
-func buildSurvey(d deps, c *controllers, statefulSets cache.SharedIndexInformer) ([]task, error) {
+func buildSurvey(d deps, c *controllers) ([]task, error) {
 	outages, err := outage.New(outage.Config{
 		Drivers: d.drivers, Health: c.monitor, Failover: c.decider, Operations: c.operations, FenceWaits: c.fenceWaits, StopErasesDisks: c.stopErasesDisks,
 		OptIn: d.opts.Failover.Policy.Scope == failover.ScopeOptIn, OverridesBudgets: d.opts.Failover.OverridePDB,
 		MayWrite: func() bool { return c.mover != nil && d.opts.enforces() && d.leader.IsLeader() },
-		Client:   d.clients.Work, Informers: d.shared, StatefulSets: statefulSets, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
+		Client:   d.clients.Work, Informers: d.shared, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	})
 	if err != nil {
 		return nil, err
@@ -45,10 +43,6 @@ func buildSurvey(d deps, c *controllers, statefulSets cache.SharedIndexInformer)
 		return []task{tracking}, nil
 	}
 
-	budgets, err := kube.NewBudgetInformer(d.clients.Work)
-	if err != nil {
-		return nil, err
-	}
 	c.surveyor, err = survey.New(survey.Config{
 		Drivers: d.drivers, Failover: c.decider, Operations: c.operations, Unmonitored: c.monitor.Unmonitored,
 		Problems: func() []status.Problem { return d.processProblems(c) }, Caveats: c.fenceCaveats,
@@ -57,7 +51,7 @@ func buildSurvey(d deps, c *controllers, statefulSets cache.SharedIndexInformer)
 		Dependencies: d.dependencyChecker(c).Check,
 		Outages:      outages.Now, LowerOrdinalDown: outages.LowerOrdinalDown, FenceWaits: c.fenceWaits,
 		DriverReports: d.driverMovesPods(), PreventsSecondWriter: c.preventsSecondWriter,
-		Informers: d.shared, StatefulSets: statefulSets, Budgets: budgets, Registry: d.registry, Clock: clock.RealClock{},
+		Informers: d.shared, Registry: d.registry, Clock: clock.RealClock{},
 		MovedLastHour: outages.MovedLastHour, Holds: c.holds, Subjects: outages.Subjects, Recorder: d.bulkEvents,
 	})
 	if err != nil {

@@ -165,7 +165,7 @@ func TestProcessThatDoesNotActSaysWhy(t *testing.T) {
 
 func TestGaugesShowTheSettingsAndWhoActs(t *testing.T) {
 	for flags, labels := range map[string]string{
-		"--failover-mode=enforce --fence=unpublish --failover-scope=opt-in": `fence="unpublish",mode="enforce",scope="opt-in"`,
+		"--failover-mode=enforce --fence=detach --failover-scope=opt-in": `fence="detach",mode="enforce",scope="opt-in"`,
 		"--controllers=attacher": `fence="none",mode="off",scope="all"`,
 	} {
 		p := sidecarReporter(t, strings.Fields(flags)...).process

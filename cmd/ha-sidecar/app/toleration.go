@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/client-go/tools/cache"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/toleration"
@@ -13,10 +12,10 @@ import (
 )
 
 // buildTolerations creates the controller that keeps Kubernetes from starting a second writer.
-func buildTolerations(d deps, c *controllers, statefulSets cache.Store) (task, error) {
+func buildTolerations(d deps, c *controllers) (task, error) {
 	controller, err := toleration.New(toleration.Config{
 		Drivers: d.drivers, Enforces: d.opts.enforces(), Evidence: c.monitor.Evidence,
-		Client: d.clients.Work, Informers: d.shared, StatefulSets: statefulSets, Recorder: d.recorder,
+		Client: d.clients.Work, Informers: d.shared, Recorder: d.recorder,
 	})
 	if err != nil {
 		return task{}, fmt.Errorf("creating the controller of tolerations: %w", err)

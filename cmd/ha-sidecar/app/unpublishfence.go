@@ -7,13 +7,12 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // unpublishFence is the user's declaration that ControllerUnpublishVolume revokes access.
 var unpublishFence = &fenceKind{
-	name: string(failover.FenceUnpublish), scope: volume.ScopeVolume, testedAs: classfence.Detach,
+	name: string(classfence.Detach), scope: volume.ScopeVolume,
 	build: func(_ deps, c *controllers) (fence, error) { return fence{fencer: unpublisher{c.attacher}}, nil },
 }
 

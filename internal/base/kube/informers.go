@@ -9,9 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/informers"
-	appsinformers "k8s.io/client-go/informers/apps/v1"
 	coordinationinformers "k8s.io/client-go/informers/coordination/v1"
-	policyinformers "k8s.io/client-go/informers/policy/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 )
@@ -53,17 +51,6 @@ func NewElectionInformer(client kubernetes.Interface) (cache.SharedIndexInformer
 	return withTrim(coordinationinformers.NewFilteredLeaseInformer(client, metav1.NamespaceAll, 0, cache.Indexers{}, func(o *metav1.ListOptions) {
 		o.FieldSelector = "metadata.namespace!=" + v1.NamespaceNodeLease
 	}))
-}
-
-// NewStatefulSetInformer watches the metadata and size of StatefulSets. It is no part of the factory, for whose
-// informers readiness waits: the roles of older versions do not allow it.
-func NewStatefulSetInformer(client kubernetes.Interface) (cache.SharedIndexInformer, error) {
-	return withTrim(appsinformers.NewStatefulSetInformer(client, metav1.NamespaceAll, 0, cache.Indexers{}))
-}
-
-// NewBudgetInformer watches PodDisruptionBudgets. Like that of StatefulSets, it is no part of the factory.
-func NewBudgetInformer(client kubernetes.Interface) (cache.SharedIndexInformer, error) {
-	return withTrim(policyinformers.NewPodDisruptionBudgetInformer(client, metav1.NamespaceAll, 0, cache.Indexers{}))
 }
 
 func withTrim(informer cache.SharedIndexInformer) (cache.SharedIndexInformer, error) {

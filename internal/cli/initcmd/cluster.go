@@ -72,7 +72,7 @@ func readCluster(ctx context.Context, client kubernetes.Interface, clk clock.Pas
 		volumes:    byKey[v1.PersistentVolume](core.PersistentVolumes()),
 		namespaces: byKey[v1.Namespace](core.Namespaces()), leases: sorted[coordinationv1.Lease](leases), forbidden: forbidden,
 	}
-	if c.reader.Objects, err = move.CachedObjects(caches, caches.Apps().V1().StatefulSets().Informer().GetStore()); err != nil {
+	if c.reader.Objects, err = move.CachedObjects(caches); err != nil {
 		return nil, err
 	}
 	for _, lease := range c.leases {

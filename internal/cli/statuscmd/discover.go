@@ -166,8 +166,8 @@ func explainSilence(holder, namespace string, pods []*v1.Pod, errs []error) stat
 		}
 	case cmp.Or(errs...) != nil:
 		return status.Problem{
-			Code: status.TooOld, Message: "the leader " + holder + " does not serve " + status.Path,
-			Remedy: "upgrade ha-sidecar, and check that its container has --http-endpoint",
+			Code: status.Unreachable, Message: "the leader " + holder + " does not serve " + status.Path,
+			Remedy: "check that its container has --http-endpoint, with a port that no other container uses",
 		}
 	}
 	return status.Problem{

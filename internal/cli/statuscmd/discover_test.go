@@ -114,9 +114,9 @@ func TestProblemsThatTheCommandFinds(t *testing.T) {
 			w.Header().Set("Content-Type", "application/json")
 			_, _ = w.Write([]byte(`{"apiVersion": "` + status.APIVersion + `", "pods": [}`))
 		}), exitNoAnswer, status.Unreachable, []string{"reading the report"}},
-		"older version":                 {answering(http.NotFound), exitNoAnswer, status.TooOld, []string{"upgrade ha-sidecar"}},
-		"program that serves all paths": {answering(answerWith(200, "ok")), exitNoAnswer, status.TooOld, nil},
-		"other JSON":                    {answering(func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, 200, map[string]int{}) }), exitNoAnswer, status.TooOld, nil},
+		"program without the page":      {answering(http.NotFound), exitNoAnswer, status.Unreachable, []string{"--http-endpoint"}},
+		"program that serves all paths": {answering(answerWith(200, "ok")), exitNoAnswer, status.Unreachable, nil},
+		"other JSON":                    {answering(func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, 200, map[string]int{}) }), exitNoAnswer, status.Unreachable, nil},
 		"no endpoint":                   {withContainers(container("resizer", "--http-endpoint=:8080"), container("ha-sidecar")), exitNoAnswer, status.NoEndpoint, []string{"add --http-endpoint"}},
 		"no endpoint beside a node monitor": {func(f *fixture, in installation) {
 			f.useHostNetwork(in)

@@ -180,7 +180,7 @@ func exitCode(s status.Status, about subject) (code int) {
 		}
 		for _, p := range in.Problems {
 			switch {
-			case slices.Contains([]string{status.Unreachable, status.NoEndpoint, status.TooOld}, p.Code):
+			case slices.Contains([]string{status.Unreachable, status.NoEndpoint}, p.Code):
 				return exitNoAnswer
 			case !p.Warning:
 				code = exitUnprotected

@@ -20,7 +20,7 @@ import (
 // maxErrorBody bounds what is read of an answer that is no report.
 const maxErrorBody = 1024
 
-var errNoPage = errors.New("it does not serve " + status.Path + ", so it is an older ha-sidecar or another program")
+var errNoPage = errors.New("it does not serve " + status.Path + ", so it is another program")
 
 // queryError is the leader's answer to a query about an object that does not exist.
 type queryError string

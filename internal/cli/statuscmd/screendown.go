@@ -18,7 +18,7 @@ import (
 
 // urgentProblems can explain an outage, or put data at risk during one. The most urgent comes first.
 var urgentProblems = []string{
-	status.NoLeader, status.Unreachable, status.NoEndpoint, status.TooOld, status.LeaseBlocked, status.DriverNotReady,
+	status.NoLeader, status.Unreachable, status.NoEndpoint, status.LeaseBlocked, status.DriverNotReady,
 	status.AttacherDown, status.WebhookDown, status.AddonsDown, status.MissingPermission, status.PowerTestUnfinished, status.DownUnread,
 	status.PowerWrongMachine, status.PowerTestFailed, status.FenceTestFailed, status.FenceAddressAssumed,
 	status.KeepOffNotInForce, status.FenceHitsCephDaemons,

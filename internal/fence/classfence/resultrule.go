@@ -143,24 +143,20 @@ func (all Results) changesFor(class *storagev1.StorageClass, kind Kind, r Result
 	settings := ResultKey(class, kind)
 	changes := Results{sortKey(settings, *r.Sort): r}
 
-	// The key without a sort is for earlier versions. It has a failure as long as any sort of these settings has one.
-	summary := r
-	for _, key := range slices.Backward(all.failedKeys(kind)) {
+	for _, key := range all.failedKeys(kind) {
 		failure := all[key]
-		same := strings.HasPrefix(key, settings)
-		switch {
-		case same && r.ends(failure):
+		if !r.ends(failure) {
+			continue
+		}
+
+		if strings.HasPrefix(key, settings) {
 			changes[key] = r
-		case same:
-			summary = failure
-		case failure.isOfClass(class) && r.ends(failure):
+		} else if failure.isOfClass(class) {
 			// The class has passed with new settings. The failure no longer follows its name, but stays for the old settings.
 			failure.Class = ""
 			failure.Driver = r.Driver
 			changes[key] = failure
 		}
 	}
-	changes[settings] = summary
-
 	return changes
 }

@@ -198,17 +198,6 @@ func TestOnlyAPassEndsAFailure(t *testing.T) {
 	}
 }
 
-func TestEarlierVersionsSeeTheFailureOfAnySort(t *testing.T) {
-	inCluster(t, ProofsConfig{}, "disk many", func(c *cluster) {
-		c.store("fast", "many", Failed)
-		c.store("fast", "disk", Passed)
-		c.wantFenced("disk")
-		if r := c.trust.last.Load().results[ResultKey(newClass(), Detach)]; r.Outcome != Failed {
-			c.t.Errorf("they read %+v", r)
-		}
-	})
-}
-
 func TestResultWithoutASortOutlastsThatOfAnotherSort(t *testing.T) {
 	inCluster(t, ProofsConfig{}, "disk other-backend", func(c *cluster) {
 		c.storeWithoutSort(Failed)

@@ -9,9 +9,9 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/informers"
+	appslisters "k8s.io/client-go/listers/apps/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
-	"k8s.io/client-go/tools/cache"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
@@ -26,12 +26,12 @@ type cachedObjects struct {
 	csiDrivers   storagelisters.CSIDriverLister
 	csiNodes     storagelisters.CSINodeLister
 	classes      storagelisters.StorageClassLister
-	statefulSets cache.Store
+	statefulSets appslisters.StatefulSetLister
 	podsOfClaim  kube.Index[v1.Pod]
 }
 
 // CachedObjects returns Objects that answer from caches. It requests the informers, and the caller runs them.
-func CachedObjects(caches informers.SharedInformerFactory, statefulSets cache.Store) (Objects, error) {
+func CachedObjects(caches informers.SharedInformerFactory) (Objects, error) {
 	core := caches.Core().V1()
 	storage := caches.Storage().V1()
 	podsOfClaim, err := kube.PodsByClaim(core.Pods().Informer())
@@ -45,7 +45,7 @@ func CachedObjects(caches informers.SharedInformerFactory, statefulSets cache.St
 		csiDrivers:   storage.CSIDrivers().Lister(),
 		csiNodes:     storage.CSINodes().Lister(),
 		classes:      storage.StorageClasses().Lister(),
-		statefulSets: statefulSets,
+		statefulSets: caches.Apps().V1().StatefulSets().Lister(),
 		podsOfClaim:  podsOfClaim,
 	}, err
 }
@@ -83,9 +83,7 @@ func (o cachedObjects) Class(name string) *storagev1.StorageClass {
 }
 
 func (o cachedObjects) StatefulSet(name types.NamespacedName) *appsv1.StatefulSet {
-	obj, _, _ := o.statefulSets.GetByKey(name.String()) // a store does not fail
-	set, _ := obj.(*appsv1.StatefulSet)
-	return set
+	return orNil(o.statefulSets.StatefulSets(name.Namespace).Get(name.Name))
 }
 
 func (cachedObjects) SameVolume(pv *v1.PersistentVolume) []*v1.PersistentVolume {

@@ -77,8 +77,6 @@ type Progress struct {
 type Outlook struct {
 	// NextObstacle would keep the pods down even if a user removed the first one. It is zero if none is known.
 	NextObstacle Finding
-	// Deprecated: EndsByItself is always false. Nothing foresees how an outage ends.
-	EndsByItself bool
 }
 
 // Word returns the move as ha-sidecar status shows it.

@@ -49,10 +49,9 @@ type Config struct {
 	Evidence func() volume.NodeEvidence
 
 	// Client must refuse writes unless the process leads.
-	Client       kubernetes.Interface
-	Informers    informers.SharedInformerFactory
-	StatefulSets cache.Store
-	Recorder     record.EventRecorder
+	Client    kubernetes.Interface
+	Informers informers.SharedInformerFactory
+	Recorder  record.EventRecorder
 }
 
 // Controller makes the tolerations of a pod endless for as long as its eviction would start a second writer.
@@ -85,7 +84,7 @@ func New(cfg Config) (*Controller, error) {
 	}
 
 	var errs [4]error
-	c.reader.Objects, errs[0] = move.CachedObjects(cfg.Informers, cfg.StatefulSets)
+	c.reader.Objects, errs[0] = move.CachedObjects(cfg.Informers)
 	c.podsByNode, errs[1] = kube.PodsByNode(core.Pods().Informer())
 	c.keptPods, errs[2] = kube.NewIndex(core.Pods().Informer(), "toleration/kept", indexIf(c.isKept))
 	c.nodesWithoutRuntime, errs[3] = kube.NewIndex(core.Nodes().Informer(), "toleration/runtime", indexIf(lacksRuntime))

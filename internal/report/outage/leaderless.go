@@ -34,7 +34,7 @@ func Read(ctx context.Context, client kubernetes.Interface, namespace string, cl
 		Drivers: volume.ClusterDrivers(nil, nil), Health: idle, Failover: idle,
 		Operations: func() []move.Progress { return nil }, FenceWaits: func() []status.Wait { return nil },
 		StopErasesDisks: localdisks.ErasedByPlatform,
-		Client:          client, Informers: caches, StatefulSets: statefulSets, Clock: clk,
+		Client:          client, Informers: caches, Clock: clk,
 	})
 	if err != nil {
 		return nil, err

@@ -25,7 +25,7 @@ func (t *Tracker) needsSuccessor(o outage) bool {
 
 	owner := podstate.OwnerOf(o.pod)
 	// Other API groups have StatefulSets too, which the cache lacks.
-	cached := owner.APIVersion == "apps/v1" && t.cfg.StatefulSets.HasSynced()
+	cached := owner.APIVersion == "apps/v1" && t.statefulSets.HasSynced()
 
 	switch {
 	case owner.Kind == "ReplicaSet" && t.replicaSets.HasSynced():

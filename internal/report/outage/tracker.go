@@ -24,7 +24,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -33,7 +32,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/informers"
-	appsinformers "k8s.io/client-go/informers/apps/v1"
 	"k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
@@ -92,12 +90,11 @@ type Config struct {
 	// MayWrite reports whether the process may change objects, which it may while it leads in the mode enforce.
 	MayWrite func() bool
 
-	Client       kubernetes.Interface
-	Informers    informers.SharedInformerFactory
-	StatefulSets cache.SharedIndexInformer
-	Recorder     record.EventRecorder
-	Registry     metrics.KubeRegistry
-	Clock        clock.PassiveClock
+	Client    kubernetes.Interface
+	Informers informers.SharedInformerFactory
+	Recorder  record.EventRecorder
+	Registry  metrics.KubeRegistry
+	Clock     clock.PassiveClock
 }
 
 // Tracker follows each outage from the failure until the pod or its successor is back in the state from before.
@@ -107,8 +104,8 @@ type Tracker struct {
 	nodes   corelisters.NodeLister
 	volumes corelisters.PersistentVolumeLister
 	reader  move.Reader
-	// replicaSets is not in the shared factory, because the RBAC roles of older versions do not allow it to sync.
-	replicaSets                          cache.SharedIndexInformer
+	// statefulSets and replicaSets have not synced in Read, which runs no informer.
+	statefulSets, replicaSets            cache.SharedIndexInformer
 	replicaSetsOfClaim, emptyReplicaSets kube.Index[appsv1.ReplicaSet]
 	unreadyNodes                         kube.Index[v1.Node]
 	unreadyPods                          kube.Index[v1.Pod]
@@ -188,8 +185,8 @@ func New(cfg Config) (*Tracker, error) {
 	t := &Tracker{
 		cfg: cfg, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(),
 		volumes: core.PersistentVolumes().Lister(), reader: move.Reader{OptIn: cfg.OptIn}, durations: newDurations(set),
-		replicaSets: appsinformers.NewReplicaSetInformer(cfg.Client, v1.NamespaceAll, 0, cache.Indexers{}),
-		attaches:    attaches{at: map[string]time.Time{}}, undetected: move.Unconfirmed,
+		statefulSets: cfg.Informers.Apps().V1().StatefulSets().Informer(), replicaSets: cfg.Informers.Apps().V1().ReplicaSets().Informer(),
+		attaches: attaches{at: map[string]time.Time{}}, undetected: move.Unconfirmed,
 	}
 	t.nodesInUse = func() []string {
 		return slices.Concat(pods.GetIndexer().ListIndexFuncValues(byNode), attachments.GetIndexer().ListIndexFuncValues(byNode))
@@ -198,23 +195,22 @@ func New(cfg Config) (*Tracker, error) {
 	t.checkedAt.Store(&time.Time{})
 	t.missingObjects.Store(&missingObjects{})
 
-	var errs [16]error
+	var errs [15]error
 	t.podsOn, errs[0] = kube.NewIndex(pods, byNode, indexStatefulPod)
 	t.podsOfClaim, errs[1] = kube.PodsByClaim(pods)
 	t.attachmentsOn, errs[2] = kube.NewIndex(attachments, byNode, func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })
 	t.recorded, errs[3] = kube.NewIndex(core.PersistentVolumes().Informer(), "ha-sidecar/outage/record", indexRecord)
 	errs[4] = set.Register(cfg.Registry)
 	t.replicaSetsOfClaim, errs[5] = kube.NewIndex(t.replicaSets, "ha-sidecar/outage/claim", indexClaims)
-	errs[6] = t.replicaSets.SetTransform(kube.Trim)
 	t.unreadyNodes, errs[7] = kube.NewIndex(core.Nodes().Informer(), "ha-sidecar/outage/unready", indexUnreadyNode)
 	t.unreadyPods, errs[8] = kube.NewIndex(pods, "ha-sidecar/outage/unready", indexUnreadyPod)
-	t.reader.Objects, errs[10] = move.CachedObjects(cfg.Informers, cfg.StatefulSets.GetStore())
+	t.reader.Objects, errs[10] = move.CachedObjects(cfg.Informers)
 	_, errs[11] = attachments.AddEventHandler(kube.OnChange(t.noteAttach))
 	t.allPodsOn, errs[12] = kube.PodsByNode(pods)
 	t.controlPlanePods, errs[13] = kube.NewIndex(pods, "ha-sidecar/outage/control-plane", controlplane.IndexPod)
 	t.attachmentsOf, errs[14] = kube.AttachmentsBySource(attachments)
-	t.incompleteSets, errs[9] = kube.NewIndex(cfg.StatefulSets, "ha-sidecar/outage/incomplete", indexIncompleteSet)
-	t.emptyReplicaSets, errs[15] = kube.NewIndex(t.replicaSets, "ha-sidecar/outage/empty", indexEmptyReplicaSet)
+	t.incompleteSets, errs[9] = kube.NewIndex(t.statefulSets, "ha-sidecar/outage/incomplete", indexIncompleteSet)
+	t.emptyReplicaSets, errs[6] = kube.NewIndex(t.replicaSets, "ha-sidecar/outage/empty", indexEmptyReplicaSet)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("creating the tracker of outages: %w", err)
 	}
@@ -223,10 +219,6 @@ func New(cfg Config) (*Tracker, error) {
 
 // Run follows the outages until ctx ends.
 func (t *Tracker) Run(ctx context.Context) error {
-	var informer sync.WaitGroup
-	defer informer.Wait()
-	informer.Go(func() { t.replicaSets.RunWithContext(ctx) })
-
 	// The first check comes at once, because a new leader may soon delete the pods that show how well they were. The
 	// other controllers may not have read the caches by then, so it does not show that a pod still worked.
 	wait.UntilWithContext(ctx, func(ctx context.Context) {

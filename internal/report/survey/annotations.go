@@ -71,7 +71,7 @@ func (s *Surveyor) checkAnnotations() (problems []status.Problem) {
 	objects := map[status.Problem][]string{}
 	meant := map[string]*setting{}
 	for kind, store := range map[string]cache.Store{
-		"Pod": s.pods, "PersistentVolumeClaim": s.claims, "PersistentVolume": s.volumes, "StatefulSet": s.cfg.StatefulSets.GetStore(),
+		"Pod": s.pods, "PersistentVolumeClaim": s.claims, "PersistentVolume": s.volumes, "StatefulSet": s.statefulSets,
 		"Namespace": s.namespaces, "Node": s.nodes, "CSIDriver": s.csiDrivers, "StorageClass": s.classes,
 	} {
 		for _, item := range store.List() {

@@ -34,7 +34,7 @@ type budgetKey struct{ namespace, key, value string }
 type budgetIndex map[budgetKey][]*budget
 
 func (s *Surveyor) listBudgets() budgetIndex {
-	return indexBudgets(list[policyv1.PodDisruptionBudget](s.cfg.Budgets.GetStore()))
+	return indexBudgets(list[policyv1.PodDisruptionBudget](s.budgets))
 }
 
 func indexBudgets(pdbs []*policyv1.PodDisruptionBudget) budgetIndex {

@@ -1,15 +1,11 @@
 package survey
 
 import (
-	"errors"
 	"testing"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -106,23 +102,6 @@ func TestBudgetBlocksPodsThatShareTheKeptPodsVolume(t *testing.T) {
 		f.addPod("web-0", "n0", nil)
 		f.start()
 		want(t, f.report(Query{}).Pods, lostPath, "Blocked DisruptionBudget", "Blocked DisruptionBudget", "Moves")
-	})
-}
-
-func TestBudgetsCountOnceTheyMayBeListed(t *testing.T) {
-	run(t, "", func(t *testing.T, f *fixture) {
-		f.api.Add(aBudget(1, 1))
-		f.api.SetFault(func(a clienttesting.Action) (before, after error) {
-			if a.GetResource().Resource == "poddisruptionbudgets" {
-				before = apierrors.NewForbidden(a.GetResource().GroupResource(), "", errors.New("no role"))
-			}
-			return before, nil
-		})
-		f.start()
-		want(t, f.report(Query{}).Pods, lostPath, "Moves")
-		f.api.SetFault(nil)
-		advance(time.Minute)
-		want(t, f.report(Query{}).Pods, lostPath, "Blocked DisruptionBudget")
 	})
 }
 

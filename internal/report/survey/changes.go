@@ -223,8 +223,8 @@ func (s *Surveyor) watchChanges() error {
 		watch(s, core.PersistentVolumeClaims().Informer(), anyChange, func(c *v1.PersistentVolumeClaim) []string { return ofClaim(c.Namespace + "/" + c.Name) }),
 		watch(s, core.PersistentVolumes().Informer(), anyChange, func(pv *v1.PersistentVolume) []string { return ofClaim(claimOf(pv)) }),
 		watch(s, core.Namespaces().Informer(), metadataChanged, ofNamespace),
-		watch(s, s.cfg.StatefulSets, metadataChanged, ofSet),
-		watch(s, s.cfg.Budgets, anyChange, ofBudget),
+		watch(s, s.cfg.Informers.Apps().V1().StatefulSets().Informer(), metadataChanged, ofSet),
+		watch(s, s.cfg.Informers.Policy().V1().PodDisruptionBudgets().Informer(), anyChange, ofBudget),
 		watch(s, storage.StorageClasses().Informer(), anyChange, func(*storagev1.StorageClass) []string { return s.nodes.ListKeys() }),
 		watch(s, storage.CSIDrivers().Informer(), anyChange, func(*storagev1.CSIDriver) []string { return s.nodes.ListKeys() }),
 	)

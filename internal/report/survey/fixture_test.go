@@ -25,7 +25,6 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
@@ -53,6 +52,7 @@ type fixture struct {
 	cfg      Config
 	policy   failover.Policy
 	verdicts []volume.Verdict
+	fences   []volume.FenceOffer
 	// wrap, if set, changes what the surveyor sees of failover.
 	wrap     func(Failover) Failover
 	surveyor *Surveyor
@@ -60,14 +60,25 @@ type fixture struct {
 }
 
 // Verdicts implements failover.Verdicts, as Changed does.
-func (f *fixture) Verdicts() []volume.Verdict { return f.verdicts }
-func (f *fixture) Changed() <-chan struct{}   { return nil }
+func (f *fixture) VerdictsAndFailedNodes() (_ []volume.Verdict, failed []string) {
+	for _, v := range f.verdicts {
+		if v.Source == volume.SourceNode && v.FailsFromNode() {
+			failed = append(failed, v.Key.Node)
+		}
+	}
+	return f.verdicts, failed
+}
+
+func (f *fixture) Offers([]string) []volume.FenceOffer { return f.fences }
+func (f *fixture) Unmonitored(string) string           { return "" }
+func (f *fixture) Changed() <-chan struct{}            { return nil }
 
 func newFixture(t testing.TB) *fixture {
 	f := &fixture{t: t, policy: failover.DefaultPolicy(driver), api: fakeapi.New(
 		&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: driver}}, &v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}},
 	)}
-	f.policy.Mode, f.policy.Fence, f.policy.HoldOff = failover.ModeEnforce, failover.FenceUnpublish, 0
+	f.policy.Mode, f.policy.HoldOff = failover.ModeEnforce, 0
+	f.fences = []volume.FenceOffer{{Name: "detach", Scope: volume.ScopeVolume}}
 	f.cfg = Config{
 		Drivers: volume.OneDriver(driver), Registry: metrics.NewKubeRegistry(), Clock: clock.RealClock{},
 		Operations: func() []move.Progress { return nil }, Unmonitored: func(string) string { return "" }, Problems: func() []status.Problem { return nil },
@@ -143,8 +154,8 @@ func ofOtherDriver(_ *v1.Pod, pv *v1.PersistentVolume) { pv.Spec.CSI.Driver = "o
 // build creates the controllers, and returns the function that runs them.
 func (f *fixture) build(newInformers func(kubernetes.Interface) informers.SharedInformerFactory) (start func()) {
 	cfg := f.cfg
-	cfg.Informers, cfg.StatefulSets, cfg.Budgets = newInformers(f.api), must(kube.NewStatefulSetInformer(f.api)), must(kube.NewBudgetInformer(f.api))
-	decider := must(failover.New(failover.Config{Policy: f.policy, Verdicts: f, StatefulSets: cfg.StatefulSets, Informers: cfg.Informers, Failing: make(chan string)}))
+	cfg.Informers = newInformers(f.api)
+	decider := must(failover.New(failover.Config{Policy: f.policy, Verdicts: f, Fences: f, Informers: cfg.Informers, Failing: make(chan string)}))
 	if cfg.Failover = decider; f.wrap != nil {
 		cfg.Failover = f.wrap(decider)
 	}

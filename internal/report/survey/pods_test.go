@@ -34,7 +34,7 @@ func TestLostPathNeedsAReport(t *testing.T) {
 
 func TestObserveProtectsNothingAndShowsWhatEnforceWould(t *testing.T) {
 	run(t, "", func(t *testing.T, f *fixture) {
-		f.policy.Mode, f.policy.Fence, f.cfg.Observes = failover.ModeObserve, failover.FenceNone, true
+		f.policy.Mode, f.fences, f.cfg.Observes = failover.ModeObserve, nil, true
 		f.start()
 		p := f.report(Query{}).Pods[0]
 		if p.LostPath != (status.Outcome{Result: status.Moves, Way: status.Eviction, Observed: true}) || p.DeadNode.Observed || p.DeadNode.Reason != "NoFence" {
@@ -47,7 +47,7 @@ func TestNoFenceTestIsAdvisedForLonghorn(t *testing.T) {
 	for name, isLonghorn := range map[string]bool{"driver.longhorn.io": true, "other.example.com": false} {
 		run(t, name, func(t *testing.T, f *fixture) {
 			f.policy = failover.DefaultPolicy(name)
-			f.policy.Fence = failover.FenceNone
+			f.fences = nil
 			f.cfg.Drivers = volume.OneDriver(name)
 			f.api.Add(&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: name}})
 			f.addPod("a-0", "n0", func(_ *v1.Pod, pv *v1.PersistentVolume) { pv.Spec.CSI.Driver = name })

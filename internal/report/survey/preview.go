@@ -13,7 +13,7 @@ import (
 // Preview makes the checks that need no running ha-sidecar, on caches that the caller has filled. It returns the
 // problems of the drivers, and the sorted names of those pods that a disruption budget would keep on a lost path.
 func Preview(caches informers.SharedInformerFactory, drivers volume.Drivers, pods []*v1.Pod) (problems []status.Problem, denied []string) {
-	s := newSurveyor(Config{Drivers: drivers, Informers: caches, Budgets: caches.Policy().V1().PodDisruptionBudgets().Informer()})
+	s := newSurveyor(Config{Drivers: drivers, Informers: caches})
 
 	byNode := map[string][]status.Pod{}
 	for _, pod := range pods {

@@ -111,18 +111,18 @@ type Config struct {
 
 	// LowerOrdinalDown names the pod that keeps a StatefulSet from recreating this one, or returns "".
 	LowerOrdinalDown func(*v1.Pod) string
-	// Informers is started by the caller, and StatefulSets by failover. Run starts Budgets.
-	Informers             informers.SharedInformerFactory
-	StatefulSets, Budgets cache.SharedIndexInformer
-	Recorder              record.EventRecorder
-	Registry              metrics.KubeRegistry
-	Clock                 clock.Clock
+	// Informers is started by the caller.
+	Informers informers.SharedInformerFactory
+	Recorder  record.EventRecorder
+	Registry  metrics.KubeRegistry
+	Clock     clock.Clock
 }
 
 // Surveyor knows which pods are protected.
 type Surveyor struct {
 	cfg                                                           Config
 	pods, nodes, claims, volumes, namespaces, csiDrivers, classes cache.Store
+	statefulSets, budgets                                         cache.Store
 	volumesOf                                                     move.VolumeLookup
 	reader                                                        move.Reader
 	// dependencies has the last result of Config.Dependencies, or nil.
@@ -158,7 +158,7 @@ type survey struct {
 // New requests the informers and registers the gauges.
 func New(cfg Config) (*Surveyor, error) {
 	s := newSurveyor(cfg)
-	objects, err := move.CachedObjects(cfg.Informers, cfg.StatefulSets.GetStore())
+	objects, err := move.CachedObjects(cfg.Informers)
 	if err != nil {
 		return nil, fmt.Errorf("indexing the pods of the survey: %w", err)
 	}
@@ -181,33 +181,19 @@ func newSurveyor(cfg Config) *Surveyor {
 		claims: core.PersistentVolumeClaims().Informer().GetStore(), volumes: core.PersistentVolumes().Informer().GetStore(),
 		namespaces: core.Namespaces().Informer().GetStore(), csiDrivers: storage.CSIDrivers().Informer().GetStore(),
 		classes: storage.StorageClasses().Informer().GetStore(), volumesOf: move.CachedVolumes(cfg.Informers),
+		statefulSets: cfg.Informers.Apps().V1().StatefulSets().Informer().GetStore(), budgets: cfg.Informers.Policy().V1().PodDisruptionBudgets().Informer().GetStore(),
 	}
 }
 
 // Run surveys until ctx ends.
 func (s *Surveyor) Run(ctx context.Context) error {
-	var informer sync.WaitGroup
-	defer informer.Wait()
 	defer s.last.Store(nil)
 	s.running.Store(true)
 	defer s.running.Store(false)
 	defer s.tracksChanges.Store(false)
 
-	// Wait for the PodDisruptionBudgets. The RBAC roles of older versions do not allow listing them, so the first failure
-	// ends the wait too. Otherwise there would never be a survey.
-	failed := make(chan struct{})
-	fail := sync.OnceFunc(func() { close(failed) })
-	if err := s.cfg.Budgets.SetWatchErrorHandlerWithContext(func(ctx context.Context, r *cache.Reflector, err error) {
-		cache.DefaultWatchErrorHandler(ctx, r, err)
-		fail()
-	}); err != nil {
-		return fmt.Errorf("watching PodDisruptionBudgets: %w", err)
-	}
-	informer.Go(func() { s.cfg.Budgets.RunWithContext(ctx) })
-	select {
-	case <-s.cfg.Budgets.HasSyncedChecker().Done():
-	case <-failed:
-	case <-ctx.Done():
+	if !cache.WaitFor(ctx, "", s.cfg.Informers.Policy().V1().PodDisruptionBudgets().Informer().HasSyncedChecker()) {
+		return nil
 	}
 
 	for ctx.Err() == nil {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -43,7 +42,7 @@ func TestOnlyTheLeaderHasGaugesAndTheirLabelsAreCodes(t *testing.T) {
 		f.addPod("other-1", "n0", func(pod *v1.Pod, pv *v1.PersistentVolume) { optOut(pod, pv); ofOtherDriver(pod, pv) })
 		f.addNode("n3")
 		f.hold("n3", hostile)
-		f.policy.Fence, f.policy.MaxFailingNodes.StrVal = failover.FenceNone, "100%"
+		f.fences, f.policy.MaxFailingNodes.StrVal = nil, "100%"
 		f.cfg.Problems = func() []status.Problem { return []status.Problem{{Code: status.FenceUnusable, Message: hostile}} }
 		start := f.build(fakeapi.NewInformers)
 		want(t, f.gauges(), strings.Clone)

@@ -96,7 +96,7 @@ type Config struct {
 	Volumes  corelisters.PersistentVolumeLister
 	Recorder record.EventRecorder
 	// Order, if set, makes clones and deletions wait for the calls of other controllers on the same
-	// volume. callorder.New creates it.
+	// volume.
 	Order *order.Table
 	// Registry may be nil.
 	Registry metrics.KubeRegistry

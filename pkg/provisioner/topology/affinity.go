@@ -62,31 +62,6 @@ func Check(accessible []*csi.Topology) error {
 	return nil
 }
 
-// CheckPlace rejects a volume that is in none of the requisite segments. A driver may report more or fewer
-// keys than requested, so only common keys are compared. The provisioner does not call it, because some drivers
-// put a copy beside its source.
-func CheckPlace(requisite, accessible []*csi.Topology) error {
-	if len(requisite) == 0 || len(accessible) == 0 {
-		return nil
-	}
-	for _, actual := range accessible {
-		if slices.ContainsFunc(requisite, func(wanted *csi.Topology) bool { return agree(wanted.GetSegments(), actual.GetSegments()) }) {
-			return nil
-		}
-	}
-	return fmt.Errorf("the driver created the volume at %s, but it was requested at %s", joined(segmentsOf(accessible)), joined(segmentsOf(requisite)))
-}
-
-// agree reports whether all common keys have equal values.
-func agree(a, b map[string]string) bool {
-	for key, value := range a {
-		if other, ok := b[key]; ok && other != value {
-			return false
-		}
-	}
-	return true
-}
-
 // Matches reports whether the affinity admits a node with these labels. A nil affinity admits every node, and
 // an invalid one admits none.
 func Matches(affinity *v1.VolumeNodeAffinity, labels map[string]string) bool {

@@ -94,24 +94,3 @@ func TestMatches(t *testing.T) {
 		})
 	}
 }
-
-func TestCheckPlaceComparesCommonKeys(t *testing.T) {
-	for name, c := range map[string]struct {
-		requested, is []*csi.Topology
-		refused       bool
-	}{
-		"one of those requested":     {reply("zone=a", "zone=b"), reply("zone=b"), false},
-		"elsewhere":                  {reply("zone=a", "zone=b"), reply("zone=c"), true},
-		"there and elsewhere":        {reply("zone=a"), reply("zone=c", "zone=a"), false},
-		"another rack of the zone":   {reply("zone=a,rack=1"), reply("zone=a,rack=2"), true},
-		"the whole zone of the rack": {reply("zone=a,rack=1"), reply("zone=a"), false},
-		"a rack of the zone":         {reply("zone=a"), reply("zone=a,rack=2"), false},
-		"nothing requested":          {nil, reply("zone=a"), false},
-		"the driver reports nothing": {reply("zone=a"), nil, false},
-		"everywhere":                 {reply("zone=a"), []*csi.Topology{{}}, false},
-	} {
-		if err := CheckPlace(c.requested, c.is); (err != nil) != c.refused {
-			t.Errorf("%s: %v, want refused: %v", name, err, c.refused)
-		}
-	}
-}

@@ -86,14 +86,6 @@ func topologies(segments []Segment, first int) []*csi.Topology {
 	return out
 }
 
-func segmentsOf(topologies []*csi.Topology) []Segment {
-	segments := make([]Segment, 0, len(topologies))
-	for _, t := range topologies {
-		segments = append(segments, SegmentOf(t.GetSegments()))
-	}
-	return segments
-}
-
 // within reports whether a node with these labels is in the segment.
 func within(labels map[string]string, s Segment) bool {
 	for key, value := range s.Labels() {

@@ -31,7 +31,7 @@ const (
 // values of the chart that both worlds share.
 func values(more ...string) []string {
 	return append([]string{
-		"failover.mode=enforce", "failover.fence=unpublish", "failover.holdOff=1s", "health.confirmAfter=" + confirmAfter.String(),
+		"failover.mode=enforce", "failover.fence=detach", "failover.holdOff=1s", "health.confirmAfter=" + confirmAfter.String(),
 	}, more...)
 }
 

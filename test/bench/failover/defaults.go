@@ -28,7 +28,7 @@ func defaultsPhase(runs int, lease, leader bool, bar time.Duration) phase {
 		name: "defaults", title: fmt.Sprintf("Nodes powered off with the defaults of Kubernetes, %d in turn, with the circuit breaker off (--max-failing-nodes=100%%)", runs),
 		bound: time.Duration(runs+2) * 3 * time.Minute,
 		config: rig.Config{
-			Nodes: runs + spareNodes, Replicas: 2, Values: []string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%"},
+			Nodes: runs + spareNodes, Replicas: 2, Values: []string{"failover.mode=enforce", "failover.fence=detach", "failover.maxFailingNodes=100%"},
 			ClusterArgs: defaultLimits.args(),
 		},
 		measure: func(ctx context.Context, world *rig.Rig) (moved, _ []observation, err error) {

@@ -30,7 +30,7 @@ func mixedPhase(runs int) phase {
 			"each time after a rolling update of ha-sidecar, with the defaults of Kubernetes", runs),
 		bound: time.Duration(runs+2) * 4 * time.Minute,
 		config: rig.Config{
-			Nodes: 1 + spareNodes, Replicas: 2, TwoDrivers: true, Values: []string{"failover.mode=enforce", "failover.fence=unpublish"},
+			Nodes: 1 + spareNodes, Replicas: 2, TwoDrivers: true, Values: []string{"failover.mode=enforce", "failover.fence=detach"},
 			ClusterArgs: defaultLimits.args(),
 		},
 		measure: func(ctx context.Context, world *rig.Rig) (moved, _ []observation, err error) {

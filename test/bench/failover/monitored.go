@@ -31,7 +31,7 @@ func monitoredPhase(runs int) phase {
 		bound: time.Duration(runs+10) * time.Minute,
 		config: rig.Config{
 			Nodes: monitoredNodes + spareNodes, Replicas: 2, Health: "none", FeatureGates: "CSIVolumeHealth=false",
-			Values:      []string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%", "nodeMonitor.enabled=true"},
+			Values:      []string{"failover.mode=enforce", "failover.fence=detach", "failover.maxFailingNodes=100%", "nodeMonitor.enabled=true"},
 			ClusterArgs: defaultLimits.args(),
 		},
 		measure: func(ctx context.Context, world *rig.Rig) (moved, _ []observation, err error) {

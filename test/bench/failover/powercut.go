@@ -52,7 +52,7 @@ func (c *PowerCut) run(ctx context.Context, logs string) error {
 
 	world, err := rig.Start(ctx, rig.Config{
 		Dir: dir, Nodes: 3,
-		Values: []string{"failover.mode=enforce", "failover.fence=unpublish", "failover.nodeFailure=" + c.Detection},
+		Values: []string{"failover.mode=enforce", "failover.fence=detach", "failover.nodeFailure=" + c.Detection},
 	})
 	if err == nil {
 		err = c.measure(ctx, world)

@@ -26,7 +26,7 @@ func withinSmallCluster(ctx context.Context, o options, do func(*testbed) error)
 		// The rig starts no replica. It installs the chart once for each driver, which creates the CSIDrivers.
 		r, err := rig.Start(ctx, rig.Config{
 			Dir: dir, Nodes: smallNodes, AuditLog: filepath.Join(dir, "audit.log"),
-			TwoDrivers: true, Values: []string{"failover.fence=unpublish"}, Beside: []string{"failover.fence=unpublish"},
+			TwoDrivers: true, Values: []string{"failover.fence=detach"}, Beside: []string{"failover.fence=detach"},
 		})
 		if err != nil {
 			return err

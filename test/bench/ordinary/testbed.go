@@ -21,7 +21,7 @@ import (
 const account = "ha-sidecar"
 
 // sidecarFlags make ha-sidecar as quick to fence as it can be, so that a false alarm would show.
-var sidecarFlags = []string{"--failover-mode=enforce", "--fence=unpublish", "--node-failure=lease", "--v=2"}
+var sidecarFlags = []string{"--failover-mode=enforce", "--fence=detach", "--node-failure=lease", "--v=2"}
 
 // program is one of the two builds that are compared.
 type program struct {

@@ -34,7 +34,7 @@ var (
 
 	ours = program{name: "ha-sidecar", title: "ha-sidecar", flags: []string{
 		"--controllers=*,resizer,snapshotter",
-		"--leader-election-namespace=kube-system", "--failover-mode=enforce", "--fence=unpublish", "--max-failing-nodes=100%", logSurveys,
+		"--leader-election-namespace=kube-system", "--failover-mode=enforce", "--fence=detach", "--max-failing-nodes=100%", logSurveys,
 	}}
 	allDrivers = program{name: "ha-sidecar", title: "ha-sidecar cluster", command: "cluster", flags: []string{
 		"--leader-election-namespace=kube-system", "--failover-mode=enforce", "--max-failing-nodes=100%", logSurveys,

@@ -172,7 +172,7 @@ func (r *Rig) applyChartsAndPasses(ctx context.Context) error {
 // applyCharts applies what the chart renders for each release.
 func (r *Rig) applyCharts(ctx context.Context) (err error) {
 	driver := slices.Concat(driverValues, r.monitorValues(), r.proofValues())
-	if r.chart, err = renderChart(ctx, r.release.Chart, "sim", slices.Concat(driver, []string{"driver.createCSIDriver=true"}, r.timerValues(), r.cfg.Values)); err != nil {
+	if r.chart, err = renderChart(ctx, r.release.Chart, "sim", slices.Concat(driver, []string{"driver.createCSIDriver=true"}, r.timerValues(), r.release.spell(r.cfg.Values))); err != nil {
 		return err
 	}
 	if err := r.applyNamespace(ctx); err != nil {
@@ -258,7 +258,20 @@ func (r *Rig) resource(obj *unstructured.Unstructured) (dynamic.ResourceInterfac
 }
 
 // Release is a version of ha-sidecar: a program in bin/ and its chart, relative to the repository root.
-type Release struct{ Program, Chart string }
+type Release struct {
+	Program, Chart string
+	// DetachFence is what an old chart calls failover.fence=detach, or "".
+	DetachFence string
+}
+
+// spell returns values as the release's chart takes them.
+func (r Release) spell(values []string) []string {
+	values = slices.Clone(values)
+	if i := slices.Index(values, "failover.fence=detach"); i >= 0 && r.DetachFence != "" {
+		values[i] = "failover.fence=" + r.DetachFence
+	}
+	return values
+}
 
 // Current is the version in the working tree.
 var Current = Release{Program: "ha-sidecar", Chart: filepath.Join("deploy", "kubernetes", "ha-sidecar")}

@@ -432,7 +432,7 @@ func (r *Rig) startController(ctx context.Context, driver string) (*simctl.Clien
 
 // driverArgs make the driver lax wherever there is a fence, so that the driver hides no mistake of the fence.
 func (r *Rig) driverArgs() []string {
-	hasFence := slices.Contains(r.cfg.Values, "failover.fence=unpublish") || slices.Contains(r.cfg.Values, "failover.fence=network")
+	hasFence := slices.Contains(r.cfg.Values, "failover.fence=detach") || slices.Contains(r.cfg.Values, "failover.fence=network")
 	if hasFence || r.cfg.ClusterMode || r.cfg.Installed {
 		return append([]string{"--lax"}, r.cfg.DriverArgs...)
 	}

@@ -102,7 +102,7 @@ func TestBadValuesAreRefused(t *testing.T) {
 		"cluster, no image":       {cluster()[:1], "sidecar.image.repository is required"},
 		"cluster, a word":         {with("cluster.enabled=no"), "want boolean"},
 		"cluster, a driver":       {with("cluster.enabled=true"), "Remove driver.image.repository, driver.image.tag, driver.name: this release runs no driver"},
-		"cluster, a fence":        {cluster("failover.fence=unpublish"), "Remove failover.fence: declare a fence for each StorageClass"},
+		"cluster, a fence":        {cluster("failover.fence=detach"), "Remove failover.fence: declare a fence for each StorageClass"},
 		"cluster, roles alone":    {cluster("deployment.create=false", "rbac.secretNamespaces={keys}"), "Remove rbac.secretNamespaces"},
 		"cluster, a resizer":      {cluster(allControllers), "Remove sidecar.controllers: the driver's own sidecars provision, attach, resize"},
 		"cluster, half":           {cluster("failover.maxFailingNodes=50%"), "less than half"},

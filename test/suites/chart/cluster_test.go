@@ -143,7 +143,7 @@ func TestProgramAcceptsTheFlagsOfTheCluster(t *testing.T) {
 // otherValues are valid values for those where the type does not suggest one.
 var otherValues = map[string]any{
 	"digest": "sha256:" + strings.Repeat("0", 64), "pullPolicy": "Never", "controllers": []string{"health"}, "socketDir": "/x", "kubeletDir": "/x",
-	"mode": "enforce", "scope": "opt-in", "fence": "unpublish", "nodeFailure": "lease", "trustShutdownTaint": "never", "maxFailingNodes": "10%", "maxSilentNodes": "49%",
+	"mode": "enforce", "scope": "opt-in", "fence": "detach", "nodeFailure": "lease", "trustShutdownTaint": "never", "maxFailingNodes": "10%", "maxSilentNodes": "49%",
 	"legacyAbnormal": "failover", "dnsPolicy": "Default", "priorityClassName": "x", "runAsUser": 1, "capacityOwnerLevel": 1, "enabled": false,
 	"finishMoves": true, "admissionPolicy": false, "openshift": true, "cleanupJob": true,
 	"command": []string{"x"}, "args": []string{"x"}, "extraArgs": []string{"x"}, "drivers": []string{"x"}, "fenceAddresses": []string{"InternalIP"}, "secretNamespaces": []string{"x"},

@@ -77,7 +77,7 @@ func TestRightsAreDocumented(t *testing.T) {
 func TestRolesOfTheNetworkFenceNeedThatFence(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]bool{
-		"failover.fence=network": true, "failover.fence=unpublish": false, "failover.fence=network,failover.mode=off": false,
+		"failover.fence=network": true, "failover.fence=detach": false, "failover.fence=network,failover.mode=off": false,
 	} {
 		out, err := template(t, path(t), with(values)...)
 		must(t, err)

@@ -62,7 +62,7 @@ func forEachFormat(t *testing.T, first int, test func(*testing.T, release)) {
 			t.Parallel()
 			source := filepath.Join("bin", "released", commit, "source")
 			test(t, release{commit: commit, source: source, index: first + i, isReleased: first+i >= len(older), Release: rig.Release{
-				Program: filepath.Join("released", commit, "ha-sidecar"), Chart: filepath.Join(source, rig.Current.Chart),
+				Program: filepath.Join("released", commit, "ha-sidecar"), Chart: filepath.Join(source, rig.Current.Chart), DetachFence: "unpublish",
 			}})
 		})
 	}

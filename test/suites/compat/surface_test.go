@@ -24,19 +24,20 @@ const module = "github.com/ha-sidecar/ha-sidecar"
 // defaults_test.go checks that the old value still applies when it is set.
 var (
 	changedAPI = map[string]string{
-		"pkg/networkfence.Config.RequireAddresses":    "the addresses are now always required, and the library's page never had this package",
-		"pkg/failover.(*Controller).HasFailedEarlier": oneLimit,
-		"pkg/failover.(*Controller).IsParked":         oneLimit,
-		"pkg/failover.Memory.Breakers":                oneLimit,
-		"pkg/powerfence.Config.HasFailedEarlier":      oneLimit,
-		"pkg/powerfence.CheckFileForImage":            "ReadFileForImage also returns the content, which a pipe gives only once; the library's page never had this package",
-		"pkg/powerfence.Config.PodName":               "the plugin runs the power test, so no remedy names a pod; the library's page never had this package",
-		"pkg/powerfence.Config.IsParked":              oneLimit,
-		"pkg/status.MoveLosesWrites":                  "the power fence now spares such a machine, so the warning is gone; the library's page never had this package",
+		"pkg/attach.View.Recheck":                               unused,
+		"pkg/csiclient.Capabilities.Expansion":                  unused,
+		"pkg/hacontroller.(*HAController).Operations":           unused,
+		"pkg/hacontroller.BatchTargeter":                        unused,
+		"pkg/hacontroller.WithNetworkFencer":                    "it was WithFence for one scope",
+		"pkg/provisioner/csiprovisioner.(*Provisioner).HasRoom": "it was a second name of HasCapacity",
 	}
 	changedFlags = map[string]string{
 		"require-proof":            untestedFence,
 		"require-proof of cluster": untestedFence,
+	}
+	goneNames = map[string]string{
+		"ha_sidecar_attach_rechecks": "it was always 0",
+		"StatefulSetsForbidden":      "ha-sidecar no longer works without that right",
 	}
 	changedValues = map[string]string{
 		"failover.requireProof": untestedFence,
@@ -45,7 +46,7 @@ var (
 
 const (
 	untestedFence = "a fence that has not passed its test may allow two writers"
-	oneLimit      = "the plan alone counts the failing nodes, by StorageClass; the library's page never had this package"
+	unused        = "nothing used it, and the library's page never showed it"
 )
 
 func output(t *testing.T, dir, program string, args ...string) string {
@@ -82,12 +83,18 @@ func unpack(t *testing.T, commit string) (dir string) {
 	return dir
 }
 
+// promised are the packages of docs/sidecar/library.md.
+var promised = []string{
+	"./pkg/attach", "./pkg/attach/cache", "./pkg/csiclient", "./pkg/hacontroller", "./pkg/kri", "./pkg/kri/agent", "./pkg/kri/container",
+	"./pkg/nodecontroller", "./pkg/provisioner", "./pkg/provisioner/csiprovisioner",
+}
+
 // CI runs this test by itself, so it needs only bin/apidiff and the git history.
 func TestExportedAPIStays(t *testing.T) { forEachRelease(t, exportedAPIStays) }
 
 func exportedAPIStays(t *testing.T, last release) {
 	old := unpack(t, last.commit)
-	for line := range strings.Lines(output(t, root(t), "apidiff", old, ".", "./pkg/...", "./cmd/ha-sidecar/app")) {
+	for line := range strings.Lines(output(t, root(t), "apidiff", append([]string{old, "."}, promised...)...)) {
 		line = strings.TrimPrefix(strings.TrimSpace(line), module+"/")
 		if name, _, _ := strings.Cut(line, ": "); changedAPI[name] == "" {
 			t.Error(line)
@@ -243,7 +250,7 @@ func eventsAndMetricsStay(t *testing.T, last release) {
 	}
 	now := named(t, root(t))
 	for name := range old {
-		if !now[name] {
+		if !now[name] && goneNames[name] == "" {
 			t.Errorf("%s is gone", name)
 		}
 	}

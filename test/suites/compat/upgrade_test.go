@@ -81,7 +81,7 @@ func start(t *testing.T, last release, change func(*rig.Config)) *fixture {
 	cfg := rig.Config{
 		Dir: dir, Nodes: 3, Replicas: 2, Release: last.Release,
 		Values: append([]string{
-			"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%", "failover.evictDeadline=3s",
+			"failover.mode=enforce", "failover.fence=detach", "failover.maxFailingNodes=100%", "failover.evictDeadline=3s",
 			"failover.evictGraceMax=2s", "failover.holdOff=1s", "health.confirmAfter=1s", "health.interval=2s", "sidecar.timeout=5s",
 		}, leaseValues...),
 		SidecarArgs: []string{"--suspect-for=3s", "--workload-free-moves=100"},

@@ -32,7 +32,7 @@ func TestDefaults(t *testing.T) {
 		db.wantNoAction(ctx)
 	})
 
-	db.restartSidecar(testContext(t), "--failover-mode=enforce", "--fence=unpublish")
+	db.restartSidecar(testContext(t), "--failover-mode=enforce", "--fence=detach")
 
 	// Failures that end before they are confirmed move nothing.
 	t.Run("LinstorCSI89_FlappingMovesNothing", func(t *testing.T) {

@@ -60,7 +60,7 @@ var (
 
 // enforceValues enables quick failovers with a fence and no limit on failing nodes. Later values win.
 func enforceValues(extra ...string) []string {
-	return slices.Concat([]string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%"}, quickValues, extra)
+	return slices.Concat([]string{"failover.mode=enforce", "failover.fence=detach", "failover.maxFailingNodes=100%"}, quickValues, extra)
 }
 
 // world is a rig plus the state that the tests share.

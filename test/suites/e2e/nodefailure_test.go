@@ -93,7 +93,7 @@ func TestNodeFailsByItsLease(t *testing.T) {
 	t.Parallel()
 	w := ownWorld(t, rig.Config{
 		Nodes: 2, Replicas: 1,
-		Values:      append([]string{"failover.mode=enforce", "failover.fence=unpublish"}, quickValues...),
+		Values:      append([]string{"failover.mode=enforce", "failover.fence=detach"}, quickValues...),
 		SidecarArgs: append([]string{"--node-failure=lease", "--lease-grace=5s"}, quickArgs...),
 		NodeArgs:    []string{"--lease-duration=10s"},
 		ClusterArgs: []string{"kube-controller-manager=--attach-detach-reconcile-sync-period=1m"},

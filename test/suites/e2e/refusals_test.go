@@ -239,7 +239,7 @@ func TestUnschedulableReplicaIsNotMoved(t *testing.T) {
 		db.wantNoAction(ctx)
 	})
 
-	db.restartSidecar(testContext(t), "--failover-mode=enforce", "--fence=unpublish")
+	db.restartSidecar(testContext(t), "--failover-mode=enforce", "--fence=detach")
 	t.Run("Enforce", func(t *testing.T) {
 		ctx := testContext(t)
 		reportTo(t, db)

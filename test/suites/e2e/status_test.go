@@ -173,7 +173,7 @@ func (w *world) onlyTheLeaderCounts(t *testing.T) {
 	w.startDatabase(ctx, t, "counted", "node-3", addHostPath).annotatePod(ctx, "ha-sidecar.io/allow-unsafe", "true")
 	standby := w.startReplica(ctx, t)
 	w.MustFind(ctx, t, []string{"DeadNode:UnsafeVolume", "UnknownAnnotation"}) // a request renews a small survey
-	const info = `ha_sidecar_failover_info{driver="` + rig.Driver + `",fence="unpublish",mode="enforce",scope="all"} 1`
+	const info = `ha_sidecar_failover_info{driver="` + rig.Driver + `",fence="detach",mode="enforce",scope="all"} 1`
 	for replica, want := range map[*rig.Sidecar][]string{
 		standby: {"ha_sidecar_acting 0", info},
 		w.Leader(): {

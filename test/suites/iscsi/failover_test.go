@@ -26,7 +26,7 @@ func TestDetachFenceDamagesNoOtherVolume(t *testing.T) {
 func TestUnpublishFenceDamagesNoOtherVolume(t *testing.T) {
 	t.Parallel()
 	ctx := rig.Context(t, testTimeout)
-	cfg := rig.Config{Values: []string{"failover.fence=unpublish", "nodeMonitor.enabled=true"}}
+	cfg := rig.Config{Values: []string{"failover.fence=detach", "nodeMonitor.enabled=true"}}
 	startWorld(ctx, t, san.NetApp, cfg).failOverBesideBystanders(ctx, t)
 }
 

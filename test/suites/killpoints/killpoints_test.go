@@ -49,7 +49,7 @@ func TestKilledAtEveryPoint(t *testing.T) {
 	w := startWorld(t, rig.Config{
 		Nodes: 3, Topology: oneZone,
 		Values: []string{
-			"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%",
+			"failover.mode=enforce", "failover.fence=detach", "failover.maxFailingNodes=100%",
 			"failover.evictDeadline=2s", "failover.evictGraceMax=1s", "failover.holdOff=1s", "health.confirmAfter=1s", "health.interval=1s",
 		},
 		SidecarArgs: []string{"--suspect-for=2s", "--workload-free-moves=1000", "--snapshot-orphan-sweep-interval=1s"},

@@ -111,7 +111,7 @@ func startWorld(ctx context.Context, t *testing.T, configure func(*testing.T, *r
 	cfg := rig.Config{
 		Dir: dir, AuditLog: filepath.Join(dir, "audit.log"), Nodes: nodes, Replicas: 1,
 		Values: []string{
-			"failover.mode=enforce", "failover.fence=unpublish", "failover.holdOff=1s", "health.confirmAfter=1s",
+			"failover.mode=enforce", "failover.fence=detach", "failover.holdOff=1s", "health.confirmAfter=1s",
 			"leaderElection.leaseDuration=8s", "leaderElection.renewDeadline=6s", "leaderElection.retryPeriod=1s",
 		},
 		SidecarArgs: []string{"--lease-grace=8s"},

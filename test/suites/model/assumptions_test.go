@@ -19,8 +19,8 @@ import (
 
 var (
 	withDetach    = setup{detachFence: true, noPower: true, writesHang: true}
-	withUnpublish = setup{sidecar: true, storageFence: failover.FenceUnpublish, noPower: true, writesHang: true}
-	withNetwork   = setup{sidecar: true, storageFence: failover.FenceNetwork, noPower: true}
+	withUnpublish = setup{sidecar: true, storageFence: classfence.Detach, noPower: true, writesHang: true}
+	withNetwork   = setup{sidecar: true, storageFence: classfence.Network, noPower: true}
 )
 
 func playBothDetaches(t *testing.T, scenario func(*world)) {

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
 // cluster is the size and the workloads of a random world. The zero value leaves a setup as it is.
@@ -69,6 +69,6 @@ func (h *history) drawFences() map[string]setup {
 		"detach":  {detachFence: true, noPower: true},
 		"power":   {},
 		"both":    {detachFence: true},
-		"sidecar": {sidecar: true, idle: true, noPower: true, storageFence: oneOf(h, failover.FenceUnpublish, failover.FenceNetwork)},
+		"sidecar": {sidecar: true, idle: true, noPower: true, storageFence: oneOf(h, classfence.Detach, classfence.Network)},
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
 // This file is the judge of the ordinary days. An event that outlasts a timer allows the cost that the manual names
@@ -202,7 +202,7 @@ func (d *day) objectTo(i intervention) string {
 // another pod needs, and that can only block the whole node.
 func (d *day) hitsNeighbourOfANetworkFence(i intervention) bool {
 	isLeft := isAlive(i.pod) && isLeftToKubernetes(i.pod)
-	return isLeft && i.kind == cutsOff && d.storageFence == failover.FenceNetwork && d.hasVolumeToFree(i.machine)
+	return isLeft && i.kind == cutsOff && d.storageFence == classfence.Network && d.hasVolumeToFree(i.machine)
 }
 
 // forfeitScratchVolumes notes the servers that an allowed intervention moves.

@@ -7,7 +7,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -114,7 +114,7 @@ func TestAnswerOffAloneTaintsNoNode(t *testing.T) {
 }
 
 func TestSilentRackIsFencedWithinHalfAMinute(t *testing.T) {
-	for name, s := range map[string]setup{"power": {}, "a sidecar": {sidecar: true, idle: true, storageFence: failover.FenceUnpublish}} {
+	for name, s := range map[string]setup{"power": {}, "a sidecar": {sidecar: true, idle: true, storageFence: classfence.Detach}} {
 		t.Run(name, func(t *testing.T) {
 			s.nodes, s.commonFlags = 9, quickest
 			play(t, s, func(w *world) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -33,8 +33,8 @@ func TestKubeletThatReportsNotReadyStillStopsItsPod(t *testing.T) {
 	for name, s := range map[string]setup{
 		"cluster":         {},
 		"no fence":        {sidecar: true},
-		"unpublish fence": {sidecar: true, storageFence: failover.FenceUnpublish},
-		"network fence":   {sidecar: true, storageFence: failover.FenceNetwork},
+		"unpublish fence": {sidecar: true, storageFence: classfence.Detach},
+		"network fence":   {sidecar: true, storageFence: classfence.Network},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s.prepare = func(w *world) { w.addWorkload("db-healthy", "n0", blockDriver) }

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -113,7 +114,7 @@ func TestGaugesAgreeWithStatus(t *testing.T) {
 		"the power fence fails":         {setup{}, (*world).hangWithFailingOff, []string{`blocked="true"`, "overdue_waits"}},
 		"too many nodes fail":           {setup{}, func(w *world) { w.cut("n0", "n1", "n2") }, []string{"breaker_open"}},
 		"a path is lost":                {setup{}, func(w *world) { w.each((*machine).losePaths, "n1") }, []string{"held_nodes"}},
-		"a sidecar fences":              {setup{sidecar: true, storageFence: failover.FenceUnpublish}, cutOne, []string{`fence="unpublish"`, "held_nodes"}},
+		"a sidecar fences":              {setup{sidecar: true, storageFence: classfence.Detach}, cutOne, []string{`fence="detach"`, "held_nodes"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, c.setup, func(w *world) {

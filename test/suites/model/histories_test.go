@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -60,7 +60,7 @@ func (h *history) drawSetup() setup {
 		s.file = oneDevice + bothOutlets
 	}
 	if s.sidecar {
-		s.storageFence = oneOf(h, failover.FenceNone, failover.FenceUnpublish, failover.FenceNetwork)
+		s.storageFence = oneOf(h, classfence.None, classfence.Detach, classfence.Network)
 	}
 
 	var bootTimes []time.Duration

@@ -8,7 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
 // In these scenarios a pod, a platform, a machine or a kubelet is only late, and looks for a while as if it had failed.
@@ -141,7 +141,7 @@ func TestRebootOfAnotherMachineBeforeAFailureIsNoBlackout(t *testing.T) {
 	})
 }
 
-func behindFirewall(fence failover.Fence, nodes ...string) setup {
+func behindFirewall(fence classfence.Kind, nodes ...string) setup {
 	return setup{sidecar: true, idle: true, storageFence: fence, commonFlags: []string{byLease}, prepare: func(w *world) {
 		for _, name := range nodes {
 			w.machine(name).filtered = true
@@ -151,16 +151,16 @@ func behindFirewall(fence failover.Fence, nodes ...string) setup {
 
 func TestSidecarBehindAFirewallFencesNoKubeletThatRestarts(t *testing.T) {
 	all := []string{"n0", "n1", "n2", "n3", "n4"}
-	rejected := behindFirewall(failover.FenceUnpublish)
+	rejected := behindFirewall(classfence.Detach)
 	rejected.rejectsProbes = true
 
 	for name, tc := range map[string]struct {
 		setup setup
 		takes time.Duration
 	}{
-		"the unpublish fence":         {behindFirewall(failover.FenceUnpublish, all...), 30 * time.Second},
-		"the network fence":           {behindFirewall(failover.FenceNetwork, all...), 40 * time.Second},
-		"only that node is behind it": {behindFirewall(failover.FenceUnpublish, "n1"), 30 * time.Second},
+		"the unpublish fence":         {behindFirewall(classfence.Detach, all...), 30 * time.Second},
+		"the network fence":           {behindFirewall(classfence.Network, all...), 40 * time.Second},
+		"only that node is behind it": {behindFirewall(classfence.Detach, "n1"), 30 * time.Second},
 		"the firewall rejects":        {rejected, 30 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -179,7 +179,7 @@ func TestSidecarBehindAFirewallFencesNoKubeletThatRestarts(t *testing.T) {
 }
 
 func TestSidecarBehindAFirewallFencesANodeOnceItIsUnknown(t *testing.T) {
-	play(t, behindFirewall(failover.FenceUnpublish, "n0", "n1", "n2", "n3", "n4"), func(w *world) {
+	play(t, behindFirewall(classfence.Detach, "n0", "n1", "n2", "n3", "n4"), func(w *world) {
 		w.spreadRenewals()
 		w.run(time.Minute)
 		w.wantRescueAfter(isolate, "n1", monitorGrace, oneMove)

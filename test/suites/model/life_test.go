@@ -8,8 +8,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -18,7 +18,7 @@ var withEachFence = map[string]setup{
 	"power":              {defaultLimit: true},
 	"detach":             {defaultLimit: true, detachFence: true, noPower: true},
 	"both, by the Lease": {defaultLimit: true, detachFence: true, commonFlags: []string{byLease}},
-	"network":            {defaultLimit: true, sidecar: true, idle: true, storageFence: failover.FenceNetwork},
+	"network":            {defaultLimit: true, sidecar: true, idle: true, storageFence: classfence.Network},
 }
 
 // wantNothingStopped fails if ha-sidecar has switched a machine, or has fenced, evicted or deleted a pod.

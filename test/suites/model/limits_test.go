@@ -10,9 +10,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -90,7 +90,7 @@ func (w *world) majorityWorks() bool {
 var limitOfOne = []string{"--max-failing-nodes=1"}
 
 func TestNodeThatStaysDeadAfterAMassFailureIsFencedAMinuteLater(t *testing.T) {
-	for name, s := range map[string]setup{"power": {}, "storage": {sidecar: true, idle: true, storageFence: failover.FenceUnpublish}} {
+	for name, s := range map[string]setup{"power": {}, "storage": {sidecar: true, idle: true, storageFence: classfence.Detach}} {
 		t.Run(name, func(t *testing.T) {
 			play(t, s, func(w *world) {
 				w.cut("n1", "n2", "n3")

@@ -6,7 +6,7 @@ import (
 	"time"
 	"weak"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
 // One process plays thousands of worlds. Each client and logger of ha-sidecar refers to its world, so this test also
@@ -15,7 +15,7 @@ func TestFinishedWorldIsFreed(t *testing.T) {
 	setups := map[string]setup{
 		"power":   {},
 		"detach":  {detachFence: true},
-		"sidecar": {sidecar: true, storageFence: failover.FenceNetwork},
+		"sidecar": {sidecar: true, storageFence: classfence.Network},
 	}
 	for name, s := range setups {
 		t.Run(name, func(t *testing.T) {

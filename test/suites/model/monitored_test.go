@@ -4,12 +4,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
 var monitoredSetups = map[string]setup{
 	"detach":  {nodeMonitor: true, noPower: true, detachFence: true},
-	"sidecar": {nodeMonitor: true, noPower: true, sidecar: true, idle: true, storageFence: failover.FenceUnpublish},
+	"sidecar": {nodeMonitor: true, noPower: true, sidecar: true, idle: true, storageFence: classfence.Detach},
 }
 
 func TestPodLeavesALostPathThatOnlyTheNodeMonitorReports(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -124,7 +124,7 @@ func (w *world) obstaclesOfDeadNode(template *v1.Pod, m *machine) (found []obsta
 }
 
 func (w *world) hasStorageFence(workload string) bool {
-	bySidecar := w.storageFence == failover.FenceUnpublish || w.storageFence == failover.FenceNetwork
+	bySidecar := w.storageFence == classfence.Detach || w.storageFence == classfence.Network
 	hasFence := bySidecar || w.detachFence
 	return hasFence && needsAttachment(workload)
 }

@@ -9,7 +9,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -24,7 +23,7 @@ type user struct {
 	lag    map[string]time.Duration
 
 	// sidecarFence is "" without a sidecar. cluster runs ha-sidecar cluster, and detach declares that fence for it.
-	sidecarFence    failover.Fence
+	sidecarFence    classfence.Kind
 	cluster, detach bool
 	// storageTest is the outcome of the storage fence's test, or "". A fence that does nothing has never passed.
 	storageTest                         classfence.Outcome
@@ -86,10 +85,10 @@ func (h *history) drawUser() user {
 }
 
 func (u *user) drawFences(h *history) {
-	sidecarFence := oneOf(h, failover.FenceUnpublish, failover.FenceNetwork)
+	sidecarFence := oneOf(h, classfence.Detach, classfence.Network)
 	way := h.random.IntN(10)
 	if u.driver == longhorn { // It has no network fence, and most of its users have only a power fence.
-		sidecarFence = failover.FenceUnpublish
+		sidecarFence = classfence.Detach
 		way = oneOf(h, way, 9)
 	}
 
@@ -98,7 +97,7 @@ func (u *user) drawFences(h *history) {
 		u.sidecarFence = sidecarFence
 		u.cluster = h.oneIn(3)
 	case 3:
-		u.sidecarFence = oneOf(h, sidecarFence, sidecarFence, failover.FenceNone)
+		u.sidecarFence = oneOf(h, sidecarFence, sidecarFence, classfence.None)
 		u.drawPower(h)
 	case 4, 5:
 		u.cluster = true
@@ -168,7 +167,7 @@ func (u *user) drawWorkloads(h *history) {
 }
 
 func (u user) hasUsableStorageFence() bool {
-	lacksAddresses := u.sidecarFence == failover.FenceNetwork && u.noMonitor
+	lacksAddresses := u.sidecarFence == classfence.Network && u.noMonitor
 	lacksKeepOff := u.detach && u.noKeepOff
 	return u.storageTest == classfence.Passed && !u.resultsUnreadable && !lacksAddresses && !lacksKeepOff && u.driver != longhorn
 }

@@ -10,7 +10,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -311,7 +311,7 @@ func TestNoCommandIsGivenThatOnlyUncoversAnotherObstacle(t *testing.T) {
 
 func TestReadyPodBehindANetworkFenceStaysDown(t *testing.T) {
 	prepare := func(w *world) { w.addReplicas("db-own", "n1") }
-	play(t, setup{noPower: true, sidecar: true, storageFence: failover.FenceNetwork, prepare: prepare}, func(w *world) {
+	play(t, setup{noPower: true, sidecar: true, storageFence: classfence.Network, prepare: prepare}, func(w *world) {
 		w.each(func(m *machine) { w.confineToZone(m); isolate(m) }, "n1")
 		w.run(2 * time.Minute)
 		w.each(w.reconnect, "n1")

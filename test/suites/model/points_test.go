@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
 var every = flag.Int("every", 151, "TestAccidentAtEachPoint plays one of so many combinations")
@@ -28,7 +28,7 @@ var lagging = map[string]time.Duration{"nodes": 3 * time.Second, "leases": 2 * t
 var earlyFences = map[string]earlyFence{
 	"reads off":                   {setup{}, "n0", true, 18},
 	"reads off, caches lag":       {setup{lag: lagging}, "n0", true, 18},
-	"reads off, beside a sidecar": {setup{sidecar: true, storageFence: failover.FenceUnpublish}, "n0", true, 18},
+	"reads off, beside a sidecar": {setup{sidecar: true, storageFence: classfence.Detach}, "n0", true, 18},
 	"silent":                      {setup{commonFlags: quickest}, "n0", false, 26},
 	"detach":                      {setup{commonFlags: quickest, detachFence: true, noPower: true}, "n1", false, 8},
 	"detach, caches lag":          {setup{commonFlags: quickest, detachFence: true, noPower: true, lag: lagging}, "n1", false, 8},

@@ -7,8 +7,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -104,7 +104,7 @@ func TestPodsMoveBesideSelfNodeRemediation(t *testing.T) {
 		"no fence, and a short duration": {setup{noPower: true}, time.Minute},
 		"detach":                         {setup{noPower: true, detachFence: true}, recipeDuration},
 		"only the NFS pod is left":       {setup{noPower: true, detachFence: true, prepare: withoutStatelessPod}, recipeDuration},
-		"network":                        {setup{noPower: true, sidecar: true, storageFence: failover.FenceNetwork}, recipeDuration},
+		"network":                        {setup{noPower: true, sidecar: true, storageFence: classfence.Network}, recipeDuration},
 		"a dead BMC":                     {setup{}, recipeDuration},
 	} {
 		for version, r := range remediations {

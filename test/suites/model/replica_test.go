@@ -25,6 +25,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/standin"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
@@ -144,7 +145,7 @@ func (w *world) startSidecar() {
 	r, ctx := w.newReplica()
 	w.besideDriver = r
 	r.start(ctx, w.program(false, "--csi-address="+driverSocket, "--controllers=*,-provisioner",
-		"--failover-mode="+string(cmp.Or(w.sidecarMode, failover.ModeEnforce)), "--fence="+string(cmp.Or(w.storageFence, failover.FenceNone)),
+		"--failover-mode="+string(cmp.Or(w.sidecarMode, failover.ModeEnforce)), "--fence="+string(cmp.Or(w.storageFence, classfence.None)),
 		"--leader-election-lease-duration=25s", "--leader-election-renew-deadline=20s", "--leader-election-retry-period=9s"))
 }
 

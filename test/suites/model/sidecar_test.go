@@ -6,13 +6,14 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 )
 
 // n1 has only a volume of the sidecar's driver.
 
 func TestStorageFenceSparesTheMachine(t *testing.T) {
-	for _, fence := range []failover.Fence{failover.FenceUnpublish, failover.FenceNetwork} {
+	for _, fence := range []classfence.Kind{classfence.Detach, classfence.Network} {
 		t.Run(string(fence), func(t *testing.T) {
 			play(t, setup{sidecar: true, storageFence: fence}, func(w *world) {
 				w.cut("n1")
@@ -64,7 +65,7 @@ func TestPowerFenceWaitsOnlyForASidecarThatMayFence(t *testing.T) {
 		waits bool
 	}{
 		"no fence":       {setup{}, false},
-		"off":            {setup{sidecarMode: failover.ModeOff, storageFence: failover.FenceUnpublish}, false},
+		"off":            {setup{sidecarMode: failover.ModeOff, storageFence: classfence.Detach}, false},
 		"states nothing": {setup{olderSidecar: true}, true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
 // In these tests, ha-sidecar cluster has two replicas on three machines, and a real election.
@@ -103,8 +103,8 @@ func TestStandbyThatKnowsTooLittleWaitsLikeANewProcess(t *testing.T) {
 	}
 }
 
-func TestHoldOffThatAUserHasSetAppliesToAStandby(t *testing.T) {
-	for _, given := range []time.Duration{holdOff, time.Minute} {
+func TestHoldOffThatAUserHasRaisedAppliesToAStandby(t *testing.T) {
+	for _, given := range []time.Duration{holdOff + time.Second, time.Minute} {
 		play(t, threeMachines(byLease, fmt.Sprint("--hold-off=", given)), func(w *world) {
 			leader, standby := w.startPair()
 			w.each(w.unplug, "n1")
@@ -151,7 +151,7 @@ func TestStandbyThatSawAMassFailureEndWaitsLikeANewProcess(t *testing.T) {
 
 // Behind a firewall, a sidecar goes by the Lease alone. Reads work throughout, so its probe shows no outage.
 func TestOutageOfWritesThatEndsTheLeaderFencesNoNode(t *testing.T) {
-	s := setup{nodes: 3, idle: true, defaultLimit: true, noPower: true, sidecar: true, storageFence: failover.FenceUnpublish}
+	s := setup{nodes: 3, idle: true, defaultLimit: true, noPower: true, sidecar: true, storageFence: classfence.Detach}
 	s.prepare = func(w *world) {
 		for _, m := range w.machines {
 			m.filtered = true

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
 // driverSocket is a file for --csi-address to name. Nothing connects to it.
@@ -62,7 +62,7 @@ func (s *storage) admits(m *machine, name string) bool {
 }
 
 func (s *storage) fencesByUnpublish() bool {
-	return s.w.storageFence == failover.FenceUnpublish || s.w.detachFence
+	return s.w.storageFence == classfence.Detach || s.w.detachFence
 }
 
 func (s *storage) publish(p publication) {

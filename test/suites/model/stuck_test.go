@@ -11,6 +11,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -67,7 +68,7 @@ func TestVolumeThatItsNodeDoesNotReleaseIsFencedOnceOverdue(t *testing.T) {
 		"never unmounted":   {v1.ConditionTrue, 0, 6 * time.Minute, "NotDetached"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, setup{sidecar: true, storageFence: failover.FenceUnpublish, fixedPlacement: true}, func(w *world) {
+			play(t, setup{sidecar: true, storageFence: classfence.Detach, fixedPlacement: true}, func(w *world) {
 				w.wedgeKubelet(c.ready, c.grace)
 				w.run(c.spared)
 				w.wantNoStorageFence()
@@ -90,7 +91,7 @@ func TestVolumeThatItsNodeDoesNotReleaseIsFencedOnceOverdue(t *testing.T) {
 }
 
 func TestSuccessorsOptOutSparesAVolumeThatIsNotUnmounted(t *testing.T) {
-	play(t, setup{sidecar: true, storageFence: failover.FenceUnpublish, fixedPlacement: true}, func(w *world) {
+	play(t, setup{sidecar: true, storageFence: classfence.Detach, fixedPlacement: true}, func(w *world) {
 		w.wedgeKubelet(v1.ConditionTrue, 0)
 		w.run(time.Minute)
 		w.do(func() {
@@ -154,7 +155,7 @@ func TestNewPodIsNotMovedForTheUnmountOfAnOldOne(t *testing.T) {
 }
 
 func TestGuessedAddressIsNoProtection(t *testing.T) {
-	play(t, setup{sidecar: true, storageFence: failover.FenceNetwork}, func(w *world) {
+	play(t, setup{sidecar: true, storageFence: classfence.Network}, func(w *world) {
 		report := w.reportOfSidecar()
 		w.wantMention(report.Instance.Problems, status.FenceAddressAssumed)
 		w.wantMention(report.Pods, "Unproven:true")
@@ -165,7 +166,7 @@ func TestGuessedAddressIsNoProtection(t *testing.T) {
 }
 
 func TestPodThatHasStoppedButIsNeverUnmountedIsFenced(t *testing.T) {
-	play(t, setup{sidecar: true, storageFence: failover.FenceUnpublish}, func(w *world) {
+	play(t, setup{sidecar: true, storageFence: classfence.Detach}, func(w *world) {
 		w.wedgeKubelet(v1.ConditionTrue, 30*time.Second)
 		w.do(func() { w.editPod("db-1", func(pod *v1.Pod) { pod.Status.Phase = v1.PodSucceeded }) })
 		w.run(6 * time.Minute)

@@ -7,13 +7,13 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
 var (
-	sidecarFence = setup{sidecar: true, noPower: true, storageFence: failover.FenceUnpublish}
-	byLeaseAlone = setup{sidecar: true, noPower: true, storageFence: failover.FenceUnpublish, commonFlags: []string{byLease}, prepare: func(w *world) {
+	sidecarFence = setup{sidecar: true, noPower: true, storageFence: classfence.Detach}
+	byLeaseAlone = setup{sidecar: true, noPower: true, storageFence: classfence.Detach, commonFlags: []string{byLease}, prepare: func(w *world) {
 		for _, m := range w.machines {
 			m.filtered = true
 		}

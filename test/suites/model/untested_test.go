@@ -12,7 +12,6 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -56,8 +55,8 @@ func (w *world) forecastOfFence(pod string) status.Outcome {
 
 func TestUntestedFenceIsNotUsed(t *testing.T) {
 	for name, s := range map[string]setup{
-		"the sidecar's detach":        {sidecar: true, storageFence: failover.FenceUnpublish, noPower: true},
-		"the sidecar's network fence": {sidecar: true, storageFence: failover.FenceNetwork, noPower: true},
+		"the sidecar's detach":        {sidecar: true, storageFence: classfence.Detach, noPower: true},
+		"the sidecar's network fence": {sidecar: true, storageFence: classfence.Network, noPower: true},
 		"a declared detach":           {detachFence: true, noPower: true},
 		"swapped power entries":       {file: swappedEntries},
 		"a pattern for all machines":  {},
@@ -80,7 +79,7 @@ func TestUntestedFenceIsNotUsed(t *testing.T) {
 
 func TestUntestedFenceThatIsAcceptedProtectsNoPod(t *testing.T) {
 	for name, s := range map[string]setup{
-		"the sidecar's detach": {sidecar: true, storageFence: failover.FenceUnpublish, noPower: true},
+		"the sidecar's detach": {sidecar: true, storageFence: classfence.Detach, noPower: true},
 		"a declared detach":    {detachFence: true, noPower: true},
 		"a power entry":        {file: rightEntries + "requireProof: false"},
 	} {
@@ -116,7 +115,7 @@ func TestResultsThatMayNotBeReadAreNoPass(t *testing.T) {
 			}
 		})
 	}
-	sidecar := setup{sidecar: true, storageFence: failover.FenceUnpublish, noPower: true}
+	sidecar := setup{sidecar: true, storageFence: classfence.Detach, noPower: true}
 	fromStart := sidecar
 	fromStart.prepare = forbid
 	accepting := fromStart

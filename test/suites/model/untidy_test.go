@@ -14,8 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -76,12 +76,12 @@ func (u *untidy) drawSetup() setup {
 	s := setup{platform: oneOf(h, "test", "test", taintingCloud), sidecar: h.oneIn(3), lag: h.drawLags()}
 	s.file = strings.ReplaceAll(oneDevice, "test:", s.platform+":")
 	if s.sidecar {
-		s.storageFence = oneOf(h, failover.FenceNone, failover.FenceUnpublish, failover.FenceNetwork)
+		s.storageFence = oneOf(h, classfence.None, classfence.Detach, classfence.Network)
 	}
 	s.detachFence = !s.sidecar && h.oneIn(2)
 	s.writesHang = s.detachFence
 	s.noPower = s.detachFence && h.oneIn(3)
-	if h.oneIn(2) && s.storageFence != failover.FenceNone { // a sidecar without a fence refuses them
+	if h.oneIn(2) && s.storageFence != classfence.None { // a sidecar without a fence refuses them
 		s.commonFlags = quickest
 	}
 	c := h.drawCluster(3)

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -138,10 +139,10 @@ func (p played) checkStatus(every time.Duration) {
 
 var sidecars = map[string]setup{
 	"off":             {sidecar: true, sidecarMode: failover.ModeOff},
-	"observe":         {sidecar: true, sidecarMode: failover.ModeObserve, storageFence: failover.FenceUnpublish},
+	"observe":         {sidecar: true, sidecarMode: failover.ModeObserve, storageFence: classfence.Detach},
 	"no fence":        {sidecar: true},
-	"unpublish fence": {sidecar: true, storageFence: failover.FenceUnpublish},
-	"network fence":   {sidecar: true, storageFence: failover.FenceNetwork},
+	"unpublish fence": {sidecar: true, storageFence: classfence.Detach},
+	"network fence":   {sidecar: true, storageFence: classfence.Network},
 	"states nothing":  {sidecar: true, olderSidecar: true},
 }
 

@@ -168,8 +168,8 @@ func TestEarlierMassFailureDoesNotShortenTheWaitForATrial(t *testing.T) {
 	})
 }
 
-func TestCooldownThatAUserHasSetAppliesToTheFirstTrial(t *testing.T) {
-	play(t, setup{nodes: 3, defaultLimit: true, flags: []string{"--storm-cooldown=5m"}}, func(w *world) {
+func TestCooldownThatAUserHasRaisedAppliesToTheFirstTrial(t *testing.T) {
+	play(t, setup{nodes: 3, defaultLimit: true, flags: []string{"--storm-cooldown=5m1s"}}, func(w *world) {
 		w.each(breakMount, "n1", "n2")
 		w.run(cooldown)
 		w.wantNothingStopped()

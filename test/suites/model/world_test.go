@@ -26,6 +26,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	clienttesting "k8s.io/client-go/testing"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -84,7 +85,7 @@ type setup struct {
 	fullLifecycle bool
 	// sidecar runs an ha-sidecar beside blockDriver, and storageFence is its --fence.
 	sidecar      bool
-	storageFence failover.Fence
+	storageFence classfence.Kind
 	// sidecarMode is enforce by default. With olderSidecar, its Lease has no statement.
 	sidecarMode  failover.Mode
 	olderSidecar bool

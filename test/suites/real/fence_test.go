@@ -19,7 +19,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"
 )
 
-// With --fence=unpublish, a node comes back that still has the old pods and their mounts. Each move ends
+// With --fence=detach, a node comes back that still has the old pods and their mounts. Each move ends
 // only because the fenced volume leaves status.volumesInUse.
 func TestFencedNodeReturns(t *testing.T) {
 	c := startCluster(t, rig.Config{Images: []string{postgres.Image}, ClusterArgs: []string{rig.NoAttachmentChecks}})

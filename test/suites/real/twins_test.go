@@ -70,7 +70,7 @@ func startTwinCluster(t *testing.T, faultLasts time.Duration, moreValues ...stri
 		DriverArgs:     []string{controllerControl},
 		NodeDriverArgs: []string{pluginControl},
 		Values: slices.Concat(rig.ReplicasAvoid(home, spare), []string{
-			"failover.mode=enforce", "failover.fence=unpublish",
+			"failover.mode=enforce", "failover.fence=detach",
 			// A slow machine must not cost the leader its Lease, because the next leader would restart its timers.
 			"leaderElection.leaseDuration=60s", "leaderElection.renewDeadline=50s",
 		}, moreValues),

@@ -24,7 +24,7 @@ func TestOrderOfCalls(t *testing.T) {
 	w := startWorld(t, rig.Config{
 		Nodes: 2,
 		Values: []string{
-			"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%",
+			"failover.mode=enforce", "failover.fence=detach", "failover.maxFailingNodes=100%",
 			"failover.evictDeadline=2s", "failover.evictGraceMax=1s", "health.confirmAfter=1s", "health.interval=1s",
 		},
 		SidecarArgs: []string{"--suspect-for=2s", "--resizer-retry-interval-start=1h", "--resizer-retry-interval-max=1h"},
