@@ -63,7 +63,7 @@ linters:
         - {pattern: '^v1\.CSIDriverSpec\.AttachRequired$', msg: "ask kube.AttachRequired"}
         - {pattern: '^v1\.(PodRunning|PodReady)$', pkg: '^k8s\.io/api/core/v1$', msg: "ask move how far the successor is"}
         - {pattern: '^(intstr\.(GetScaledValueFromIntOrPercent|GetValueFromIntOrPercent|IntOrString\.(IntValue|IntVal|StrVal))|(budget\.Domain|failover\.Brake|status\.Breaker)\.(Limit|SilentLimit))$', msg: "ask internal/moving/budget for the limit"}
-        - {pattern: '^(classfence\.(Detach|Network)|failover\.Fence(Unpublish|Network|Power)|status\.PowerFence|volume\.(AnnotationPowerFence|NetworkFenceKey|NetworkFenceOf))$', msg: "ask what a fence does, and not which kind it is"}
+        - {pattern: '^(classfence\.(Detach|Network)|status\.PowerFence|volume\.(AnnotationPowerFence|NetworkFenceKey|NetworkFenceOf))$', msg: "ask what a fence does, and not which kind it is"}
       analyze-types: true
     depguard:
       rules:
@@ -72,28 +72,28 @@ linters:
           list-mode: strict
           allow: [$gostd, k8s.io/api, k8s.io/apimachinery, github.com/ha-sidecar/ha-sidecar/pkg/volume]
         placement:
-          files: ["**/pkg/failover/placement/*.go", "!$test"]
+          files: ["**/internal/plan/placement/*.go", "!$test"]
           list-mode: strict
           allow: [$gostd, k8s.io/api, k8s.io/apimachinery, k8s.io/component-helpers, k8s.io/csi-translation-lib, k8s.io/utils, github.com/go-logr/logr]
         product:
-          files: ["**/cmd/ha-sidecar/**", "**/cmd/kubectl-ha_sidecar/**", "**/cmd/virtualnode/**", "**/pkg/**", "**/internal/**", "!**/localcluster/**", "!**/test/**/internal/**", "!$test"]
+          files: ["**/cmd/ha-sidecar/**", "**/cmd/kubectl-ha_sidecar/**", "**/pkg/**", "**/internal/**", "!**/localcluster/**", "!**/test/**/internal/**", "!$test"]
           list-mode: lax
           deny:
-            - {pkg: github.com/ha-sidecar/ha-sidecar/test, desc: "only tests and cmd/simdriver import test/"}
+            - {pkg: github.com/ha-sidecar/ha-sidecar/test, desc: "only tests, cmd/simdriver and cmd/virtualnode import test/"}
         # Covers internal/ and every package in pkg/, including new ones.
         controllers: &controllers
           files: ["**/pkg/**", "**/internal/**", "!**/localcluster/**", "!$test",
-                  "!**/pkg/attach/**", "!**/pkg/failover/**", "!**/pkg/kri/**", "!**/pkg/provisioner/**"]
+                  "!**/pkg/attach/**", "!**/pkg/kri/**", "!**/pkg/provisioner/**", "!**/internal/controller/capacity/**", "!**/internal/controller/nodedeployment/**"]
           list-mode: lax
           allow: [&volume github.com/ha-sidecar/ha-sidecar/pkg/volume, &status github.com/ha-sidecar/ha-sidecar/pkg/status]
           deny:
             - {pkg: github.com/ha-sidecar/ha-sidecar/pkg, desc: "only pkg/volume and pkg/status are shared; declare an interface and let app pass it in"}
+            - {pkg: github.com/ha-sidecar/ha-sidecar/internal/controller, desc: "only cmd imports a controller; declare an interface and let app pass it in"}
             - {pkg: github.com/ha-sidecar/ha-sidecar/cmd, desc: "nothing imports cmd"}
         # The same rule for packages that also import their own subpackages.
         attach: {<<: *controllers, files: ["**/pkg/attach/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/attach]}
-        failover: {<<: *controllers, files: ["**/pkg/failover/**", "!$test"], allow: [*volume, *status, github.com/ha-sidecar/ha-sidecar/pkg/failover]}
         kri: {<<: *controllers, files: ["**/pkg/kri/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/kri]}
-        provisioner: {<<: *controllers, files: ["**/pkg/provisioner/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/provisioner]}
+        provisioner: {<<: *controllers, files: ["**/pkg/provisioner/**", "**/internal/controller/capacity/**", "**/internal/controller/nodedeployment/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/provisioner]}
         # A folder of internal/ imports only those before it in this list.
         base: &folder
           files: ["**/internal/base/**", "!$test"]
@@ -125,6 +125,10 @@ linters:
           <<: *folder
           files: ["**/internal/report/**", "!$test"]
           allow: [*base, *csi, *election, *node, *moving, *fence, &report github.com/ha-sidecar/ha-sidecar/internal/report/]
+        controller:
+          <<: *folder
+          files: ["**/internal/controller/**", "!$test"]
+          allow: [*base, *csi, *election, *node, *moving, *fence, *report, github.com/ha-sidecar/ha-sidecar/internal/plan/]
         caches:
           files: ["**/pkg/attach/cache/*.go", "**/pkg/attach/operationexecutor/*.go", "**/pkg/attach/types/*.go", "!$test"]
           list-mode: strict
@@ -156,34 +160,34 @@ linters:
       - {path: '^internal/(election/(leader|attachers)/|election/coverage/leases\.go|report/dependency/networkfence\.go|fence/detachfence/leadership\.go|cli/initcmd/cluster\.go|cli/statuscmd/discover\.go)', linters: [forbidigo], text: RenewTime}
       # Only move decides about an opt-out and a shared disk. The others name, check or set an annotation, or sort volumes for a proof.
       - {path: '^(internal/moving/move|test)/|_test\.go$', linters: [forbidigo], text: ask move.Reader}
-      - {path: '^(pkg/failover/handlers|internal/report/(survey/annotations|dependency/drivers)|internal/cli/fencetest/(cleanup|scratch)|internal/fence/classfence/sort)\.go$', linters: [forbidigo], text: ask move.Reader}
+      - {path: '^(internal/controller/failover/handlers|internal/report/(survey/annotations|dependency/drivers)|internal/cli/fencetest/(cleanup|scratch)|internal/fence/classfence/sort)\.go$', linters: [forbidigo], text: ask move.Reader}
       # These two need the reason why a pod is not covered.
-      - {path: '^(internal/moving/move/|pkg/failover/reader\.go|internal/cli/confirmoff/preview\.go)|_test\.go$', linters: [forbidigo], text: ask Covers}
+      - {path: '^(internal/moving/move/|internal/controller/failover/reader\.go|internal/cli/confirmoff/preview\.go)|_test\.go$', linters: [forbidigo], text: ask Covers}
       # The plan also asks whether one pod may move by itself.
-      - {path: '^(internal/moving/move/|pkg/failover/(vetoes|ways)\.go)|_test\.go$', linters: [forbidigo], text: ask VetoesOn}
+      - {path: '^(internal/moving/move/|internal/controller/failover/(vetoes|ways)\.go)|_test\.go$', linters: [forbidigo], text: ask VetoesOn}
       # inject reads manifests, and kri plays the kubelet.
       - {path: '^(internal/base/kube|internal/cli/inject|pkg/kri|test)/|_test\.go$', linters: [forbidigo], text: ask kube.AttachRequired}
       # hacontroller without a plan has no caches of claims and classes.
       - {path: ^pkg/hacontroller/rule\.go, linters: [forbidigo], text: LooksLikeSharedDisk}
       # The others ask about other pods: a sidecar, a webhook, the control plane, a mount that has not failed yet, or those that show a boot.
-      - {path: '^(internal/(moving/move|base/kube|cli/statuscmd|node/controlplane|report/dependency)|pkg/kri|test)/|^(pkg/health/mounts|internal/node/nodestate/boot)\.go$|_test\.go$', linters: [forbidigo], text: how far the successor is}
+      - {path: '^(internal/(moving/move|base/kube|cli/statuscmd|node/controlplane|report/dependency)|pkg/kri|test)/|^(internal/controller/health/mounts|internal/node/nodestate/boot)\.go$|_test\.go$', linters: [forbidigo], text: how far the successor is}
       # Only budget turns a setting into a number of nodes. The others check its spelling or show the number, and kri reads ports.
-      - {path: '^(internal/moving/budget|pkg/kri|test)/|^(pkg/failover/(config|compat|events|metrics|status)|internal/cli/statuscmd/screen)\.go$|_test\.go$', linters: [forbidigo], text: for the limit}
+      - {path: '^(internal/moving/budget|pkg/kri|test)/|^(internal/controller/failover/(config|answers|events|metrics|status)|internal/cli/statuscmd/screen)\.go$|_test\.go$', linters: [forbidigo], text: for the limit}
       # The fences, the row of each in app, and the format of the network fence's record.
-      - {path: '^(internal/fence|pkg/(power|network)fence|test)/|^(cmd/ha-sidecar/app|pkg/volume)/[a-z]+fence\.go$|_test\.go$', linters: [forbidigo], text: which kind it is}
-      # All other files that name a kind: for the released API, the records on a Node, the way PowerFence of status, and init's advice.
-      - {path: '^(pkg/(failover/(compat|fences)|hacontroller/fencers)|internal/(moving/hold/fences|report/(permissions/denial|dependency/check)|cli/(statuscmd/screenpods|initcmd/storage)))\.go$', linters: [forbidigo], text: which kind it is}
+      - {path: '^(internal/fence|internal/controller/(power|network)fence|test)/|^(cmd/ha-sidecar/app|pkg/volume)/[a-z]+fence\.go$|_test\.go$', linters: [forbidigo], text: which kind it is}
+      # All other files that name a kind: the records on a Node, the way PowerFence of status, and init's advice.
+      - {path: '^(pkg/hacontroller/fencers|internal/(controller/failover/fences|moving/hold/fences|report/(permissions/denial|dependency/check)|cli/(statuscmd/screenpods|initcmd/storage)))\.go$', linters: [forbidigo], text: which kind it is}
       # It declares the values.
       - {path: ^pkg/volume/names\.go, linters: [forbidigo], text: OutOfServiceValue}
       # The name may be followed by a colon.
       - {linters: [revive], text: "should be of the form"}
       # Inside a synctest bubble, time.Sleep only advances the fake clock.
-      - {path: "(internal/[a-z]+/[a-z]+|pkg/[a-z]+|test/suites/provisionmodel|test/suites/model)/.*_test\\.go", linters: [forbidigo], text: time}
+      - {path: "(internal/[a-z]+/[a-z]+|pkg/[a-z]+|test/kit/(virtualnode|hollow|csiclienttest)|test/suites/provisionmodel|test/suites/model)/.*_test\\.go", linters: [forbidigo], text: time}
       - {path: '^test/bench/(differential|track)/.*_test\.go$', linters: [forbidigo], text: time}
       # This module is built from Kubernetes.
       - {path: ^test/bench/, linters: [depguard], text: "from list 'kubernetes'"}
       # Servers on unix sockets and programs that outlive a call.
-      - {path: "^(test/kit/(simdriver|testcluster|process|rig)|pkg/csiclient/csiclienttest)/", linters: [noctx]}
+      - {path: "^(test/kit/(simdriver|testcluster|process|rig|csiclienttest))/", linters: [noctx]}
       # The gate is an integer in shared memory.
       - {path: test/kit/simdriver/gate/, linters: [gosec], text: G103}
       - {path: "^((agents/)?(cmd|test)/.*/main|tools/.*/main|localcluster/(.*/)?main)\\.go$", linters: [forbidigo]}

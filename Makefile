@@ -239,7 +239,7 @@ tagged = "^($$(grep -l '^//go:build integration' $(1)/*_test.go | xargs sed -n '
 .PHONY: smoke
 smoke: kubernetes $(RIG_PROGRAMS) $(BIN)/mockdriver $(UPSTREAM) $(BIN)/gotestsum mkfs fence-agents ## The main flows in test/smoke.txt on a real control plane, and the node monitor on real filesystems; K8S=1.31 picks the version (root, /dev/fuse)
 	CGO_ENABLED=0 $(call report,smoke,testname) $(TAG) $(call listed,test/smoke.txt)
-	CGO_ENABLED=0 $(call report,filesystems,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -run $(call tagged,pkg/nodemonitor) ./pkg/nodemonitor
+	CGO_ENABLED=0 $(call report,filesystems,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -run $(call tagged,internal/controller/nodemonitor) ./internal/controller/nodemonitor
 
 .PHONY: integration
 integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' tests that need root, including csi-sanity, with the race detector (root, /dev/fuse, a C compiler)

@@ -32,7 +32,7 @@ fi
 if [ "$(uname -s)" != Linux ]; then
   leave_out "The demo, and the test with the control plane's kubectl" Linux \
     "TestDemoMovesAPodWithoutMounts TestScenarioChecksPrerequisitesFirst TestKustomizePatchMakesTheSameChange"
-  packages='cmd/virtualnode|pkg/kri/virtualnode|pkg/nodemonitor|test/kit/simdriver|test/kit/usage|test/suites/kernel'
+  packages='cmd/virtualnode|test/kit/virtualnode|internal/controller/nodemonitor|test/kit/simdriver|test/kit/usage|test/suites/kernel'
   report+="  - The unit tests in ${packages//|/, }, and in files named *_linux_test.go"$'\n'"    Needs Linux."$'\n'
 fi
 

@@ -21,7 +21,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/inject"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/powercmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
-	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 )
 
 func main() {

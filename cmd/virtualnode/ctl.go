@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/nodectl"
 )
 
 // newCtlCommand is the client of the control socket: status, release, and every

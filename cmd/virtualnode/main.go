@@ -1,6 +1,6 @@
 // Command virtualnode is a node agent on a CSI driver's node socket: it registers
 // a Node, runs the pods bound to it as processes, and fails on demand. See
-// pkg/kri/virtualnode.
+// test/kit/virtualnode.
 package main
 
 import (

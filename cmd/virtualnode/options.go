@@ -20,7 +20,7 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/klog/v2"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode"
 )
 
 // options are the flags.

@@ -13,8 +13,8 @@ import (
 	"k8s.io/component-base/metrics"
 	"pgregory.net/rapid"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/csiclienttest"
 )
 
 // raw reads bytes written as hex, with text in single quotes between.

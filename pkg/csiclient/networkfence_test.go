@@ -14,8 +14,8 @@ import (
 	"k8s.io/klog/v2/ktesting"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
-	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/csiclienttest"
 )
 
 // fences remembers what a driver was asked.

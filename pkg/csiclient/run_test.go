@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"k8s.io/component-base/metrics"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/csiclienttest"
 )
 
 // Calls are refused while the socket is gone. Afterwards the client has the new capabilities.

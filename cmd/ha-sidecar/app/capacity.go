@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/klog/v2"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/capacity"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/capacity"
 )
 
 // CapacityOptions configure the CSIStorageCapacity objects. Names and defaults are

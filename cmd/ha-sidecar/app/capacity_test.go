@@ -12,9 +12,9 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/capacity"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/capacity"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/csiclienttest"
 )
 
 // An owner must be in the namespace of its dependents, wherever the leases are.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/toleration"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/detachfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/toleration"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 

@@ -18,19 +18,19 @@ import (
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/replacer"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/toleration"
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/feature"
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/order"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/replacer"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/toleration"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
-	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 

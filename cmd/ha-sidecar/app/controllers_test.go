@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/httpserver"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
-	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/csiclienttest"
 )
 
 // built builds the controllers that the flags enable.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/csiclienttest"
 )
 
 var errNoDriver = errors.New("no driver")

@@ -13,9 +13,9 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
-	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -124,7 +124,7 @@ func (o *Options) fenceTimeout() time.Duration {
 	return o.attachHoldOff() + 2*o.attacherCalls().Timeout
 }
 
-// buildFailover creates pkg/failover, which decides, and pkg/hacontroller, which moves the pods.
+// buildFailover creates internal/controller/failover, which decides, and pkg/hacontroller, which moves the pods.
 // Beside a driver, hacontroller is left out without the attacher, whose fences it would have to finish.
 func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 	if d.opts.failoverIsOff() {

@@ -11,8 +11,8 @@ import (
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
-	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/csiclienttest"
 )
 
 // As in external-provisioner, only a driver that replaces an in-tree plugin gets the label "migrated".

@@ -7,11 +7,11 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/networkfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/peerfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
-	"github.com/ha-sidecar/ha-sidecar/pkg/networkfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 

@@ -12,10 +12,10 @@ import (
 	"k8s.io/component-base/logs"
 	logsapi "k8s.io/component-base/logs/api/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
-	"github.com/ha-sidecar/ha-sidecar/pkg/health"
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/capacity"
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/nodedeployment"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/capacity"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/nodedeployment"
 )
 
 // The upstream sidecars' defaults apply if only one of --kube-api-qps and --kube-api-burst is set.

@@ -5,8 +5,8 @@ import (
 
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/replacer"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/replacer"
 )
 
 // buildReplacer creates the controller that replaces the pods which a move needs, such as a csi-attacher or a webhook, if

@@ -11,8 +11,8 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/resizer"
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/feature"
-	"github.com/ha-sidecar/ha-sidecar/pkg/resizer"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 

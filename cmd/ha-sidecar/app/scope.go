@@ -7,7 +7,7 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/capacity"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/capacity"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/csiprovisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/journal"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"

@@ -16,8 +16,8 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/snapshotter"
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/feature"
-	"github.com/ha-sidecar/ha-sidecar/pkg/snapshotter"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 

@@ -19,11 +19,11 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/toleration"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/toleration"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 )
 
 func TestNothingIsOverwrittenWithoutForce(t *testing.T) {

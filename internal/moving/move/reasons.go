@@ -3,7 +3,7 @@ package move
 // Reason names an argument for or against a move. It is a label of metrics, and so never changes.
 type Reason string
 
-// The reasons that this package gives. pkg/failover and pkg/hacontroller name the others.
+// The reasons that this package gives. internal/controller/failover and pkg/hacontroller name the others.
 const (
 	OptedOut          Reason = "OptedOut"
 	NotOptedIn        Reason = "NotOptedIn"
@@ -23,13 +23,13 @@ const (
 	LeftToKubernetes  Reason = "LeftToKubernetes"
 )
 
-// The waits of pkg/health for a volume to leave its node.
+// The waits of internal/controller/health for a volume to leave its node.
 const (
 	Unmounting       Reason = "Unmounting"
 	NotReadyStopping Reason = "NotReadyStopping"
 )
 
-// The reasons that internal/moving/hold and pkg/networkfence give.
+// The reasons that internal/moving/hold and internal/controller/networkfence give.
 const (
 	HeldForMove       Reason = "HeldForMove"
 	HeldForPowerFence Reason = "HeldForPowerFence"

@@ -51,7 +51,7 @@ func constantsOf(t *testing.T, dir, typeName string) (values []Reason) {
 
 func TestEveryReasonHasOneRowAndEveryRowAReason(t *testing.T) {
 	declared := map[Reason]bool{}
-	for dir, typeName := range map[string]string{".": "Reason", "../../../pkg/failover": "Code", "../../../pkg/hacontroller": "Reason", "../../../pkg/powerfence": "move.Reason"} {
+	for dir, typeName := range map[string]string{".": "Reason", "../../../internal/controller/failover": "Code", "../../../pkg/hacontroller": "Reason", "../../../internal/controller/powerfence": "move.Reason"} {
 		for _, reason := range constantsOf(t, dir, typeName) {
 			declared[reason] = true
 		}

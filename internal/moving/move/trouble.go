@@ -11,7 +11,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// Troubles describes the nodes that have failed or lost a volume. pkg/failover publishes it with each plan, for the power
+// Troubles describes the nodes that have failed or lost a volume. internal/controller/failover publishes it with each plan, for the power
 // fence, the replacer and the reports. It is derived and not stored, and empty while nothing fails. No reader changes it.
 type Troubles struct {
 	// ByNode has a record for each node that has failed or lost a volume. A volume that fails everywhere is under "".

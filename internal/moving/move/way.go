@@ -5,7 +5,7 @@
 //
 //  1. A Reader collects the facts about the pod: its owner, its opt-outs and its volumes (objects.go, pod.go, scope.go,
 //     shareddisk.go).
-//  2. Choose takes those and the state of the node, and returns a Way or an Objection (way.go). pkg/failover calls it
+//  2. Choose takes those and the state of the node, and returns a Way or an Objection (way.go). internal/controller/failover calls it
 //     with cached objects, and pkg/hacontroller again with live ones. NextFence says which fence is due (escalation.go).
 //  3. Each Reason has a Row, from which events and status get its meaning, its deadline and its remedy (row.go,
 //     finding.go, wayout.go).

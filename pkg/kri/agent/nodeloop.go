@@ -17,8 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/retry"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri"
-	"github.com/ha-sidecar/ha-sidecar/pkg/kri/internal/retry"
 )
 
 // nodeLoop drives a NodeProvider: it registers the node, keeps its Lease and

@@ -12,8 +12,8 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/retry"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
-	"github.com/ha-sidecar/ha-sidecar/pkg/kri/internal/retry"
 )
 
 // podPhase is a worker's progress. It only advances.

@@ -22,10 +22,10 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/agent"
-	"github.com/ha-sidecar/ha-sidecar/pkg/kri/hollow"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/csidriver"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/hollow"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/testcluster"
 )
 

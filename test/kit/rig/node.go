@@ -16,11 +16,11 @@ import (
 	"k8s.io/client-go/util/retry"
 	cloudapi "k8s.io/cloud-provider/api"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/process"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/simctl"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/nodectl"
 )
 
 // Node is a virtual node with the driver's node service.

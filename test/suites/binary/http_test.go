@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	attacher "github.com/ha-sidecar/ha-sidecar/pkg/attach"
-	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/process"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/simctl"

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/nodemonitor"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/nodemonitor"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/cephnode"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/miniceph"

@@ -16,7 +16,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
-	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 

@@ -142,7 +142,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		rig.Must(t, err)
 		return d
 	}
-	const node, power, outage = "internal/node/nodestate/", "pkg/powerfence/", "internal/report/outage/"
+	const node, power, outage = "internal/node/nodestate/", "internal/controller/powerfence/", "internal/report/outage/"
 	late, overdue := in(node+"leases", "seen.lateAfter"), in(node+"leases", "seen.grace")
 	count := func(file, name string) int { return int(in(file, name)) }
 	confirm, perPod := flag("health-confirm-after"), time.Duration(count("pkg/hacontroller/podname", "failingRequests"))*in("pkg/hacontroller/podname", "requestInterval")
@@ -159,32 +159,32 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"renewal wait":         {in(node+"live", "RenewedWithin")},
 		"maintenance timeout":  {flag("maintenance-timeout")},
 		"check interval":       {flag("interval")},
-		"probe timeout":        {in("pkg/nodemonitor/config", "DefaultTimeout")},
-		"confirmation time":    {flag("interval") + in("pkg/health/nodereports", "reportDelay")},
+		"probe timeout":        {in("internal/controller/nodemonitor/config", "DefaultTimeout")},
+		"confirmation time":    {flag("interval") + in("internal/controller/health/nodereports", "reportDelay")},
 		"repair time":          {in("internal/base/catalog/drivers", "RepairsWithin")},
-		"backend blame":        {in("pkg/health/backends", "podFailsWithin")},
-		"report lifetime":      {in("pkg/health/nodereports", "reportGrace"), in("pkg/health/nodereports", "stallGrace")},
-		"stall timeout":        {in("pkg/failover/stall", "defaultStallTimeout")},
-		"failing mount":        {confirm * time.Duration(count("pkg/health/mountevents", "mountFailureFactor")), confirm * time.Duration(count("pkg/health/mountevents", "slowMountFactor"))},
+		"backend blame":        {in("internal/controller/health/backends", "podFailsWithin")},
+		"report lifetime":      {in("internal/controller/health/nodereports", "reportGrace"), in("internal/controller/health/nodereports", "stallGrace")},
+		"stall timeout":        {in("internal/controller/failover/stall", "defaultStallTimeout")},
+		"failing mount":        {confirm * time.Duration(count("internal/controller/health/mountevents", "mountFailureFactor")), confirm * time.Duration(count("internal/controller/health/mountevents", "slowMountFactor"))},
 		"release timeout":      {move.Unmounting.Deadline().After, move.NotReadyStopping.Deadline().After},
 		"hold-off":             {flag("hold-off")},
 		"probe wait":           {in("internal/moving/move/ordinals", "probesShowWithin")},
 		"eviction deadline":    {flag("evict-deadline")},
 		"eviction grace":       {flag("evict-grace-max")},
-		"unmount grace":        {in("pkg/failover/leftover", "idleGrace"), in("pkg/failover/leftover", "flushGrace")},
-		"destination wait":     {in("pkg/failover/destination", "overdueWait")},
+		"unmount grace":        {in("internal/controller/failover/leftover", "idleGrace"), in("internal/controller/failover/leftover", "flushGrace")},
+		"destination wait":     {in("internal/controller/failover/destination", "overdueWait")},
 		"eviction wait":        {in("pkg/hacontroller/podname", "deletionTimeout"), perPod},
 		"step-down time":       {move.StepDownTime},
 		"replacement delay":    {move.NoProgress.Deadline().After},
-		"suspect time":         {flag("suspect-for"), in("pkg/health/config", "DefaultSuspectMax")},
-		"toleration check":     {in("internal/moving/toleration/controller", "interval"), in("internal/moving/toleration/controller", "retryAfter")},
-		"shortest toleration":  {in("internal/moving/toleration/decide", "shortestToleration")},
+		"suspect time":         {flag("suspect-for"), in("internal/controller/health/config", "DefaultSuspectMax")},
+		"toleration check":     {in("internal/controller/toleration/controller", "interval"), in("internal/controller/toleration/controller", "retryAfter")},
+		"shortest toleration":  {in("internal/controller/toleration/decide", "shortestToleration")},
 		"cooldown":             {flag("storm-cooldown"), in("internal/moving/budget/breaker", "maxPause")},
 		"early trial":          {in("internal/moving/budget/breaker", "EarlyTrialAfter")},
 		"trial timeout":        {in("internal/moving/budget/trials", "TrialTimeout")},
 		"return wait":          {in("internal/moving/budget/breaker", "ReturnWithin")},
 		"failures together":    {in("internal/moving/budget/waves", "Together"), in("internal/moving/budget/waves", "togetherWithDead")},
-		"stall window":         {in("pkg/failover/config", "StormWindow")},
+		"stall window":         {in("internal/controller/failover/config", "StormWindow")},
 		"workload backoff":     {flag("workload-backoff-initial"), flag("workload-backoff-max")},
 		"fence timeout":        {in("cmd/ha-sidecar/app/detachfence", "timeout"), in("cmd/ha-sidecar/app/addonsfence", "timeout")},
 		"last fence call":      {in("pkg/hacontroller/fence", "offFenceWait")},

@@ -5,8 +5,8 @@ package e2e
 import (
 	"testing"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/nodectl"
 )
 
 // Without a fence the pod stays on a failed node until the cloud reports that the machine is off.

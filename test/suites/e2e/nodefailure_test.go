@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
-	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/nodectl"
 )
 
 // nodesWorld starts a world in which kube-controller-manager quickly marks failed nodes unreachable.

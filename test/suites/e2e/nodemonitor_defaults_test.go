@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/nodemonitor"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/nodemonitor"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/mounts"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"

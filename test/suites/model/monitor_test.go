@@ -10,14 +10,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/nodemonitor"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
-	"github.com/ha-sidecar/ha-sidecar/pkg/nodemonitor"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
 // This file has the node monitor of setup.nodeMonitor. The real one needs a kernel's mounts, so the model writes its
-// reports, with the timers of pkg/nodemonitor.
+// reports, with the timers of internal/controller/nodemonitor.
 
 const (
 	failingCheckInterval = 2 * time.Second

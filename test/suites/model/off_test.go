@@ -9,8 +9,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
-	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 

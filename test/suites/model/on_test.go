@@ -6,7 +6,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 

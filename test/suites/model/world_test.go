@@ -26,8 +26,8 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	clienttesting "k8s.io/client-go/testing"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -71,7 +71,7 @@ type setup struct {
 	lag     map[string]time.Duration
 	ownNode string
 	// eagerPlanner wants n0 off at all times, and eagerHeartbeats confirm every failure, so that only the
-	// checks of pkg/powerfence remain.
+	// checks of internal/controller/powerfence remain.
 	eagerPlanner, eagerHeartbeats bool
 	// noBreaker switches the circuit breaker of failover off. With five or six nodes the limit stays maxFailing.
 	noBreaker bool

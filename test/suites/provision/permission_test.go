@@ -14,8 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/capacity"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/capacity"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 

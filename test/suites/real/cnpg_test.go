@@ -11,7 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/replacer"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/replacer"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/cnpg"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/postgres"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"

@@ -1,4 +1,4 @@
-// Package placement tests pkg/failover/placement against the default scheduler on every node
+// Package placement tests internal/plan/placement against the default scheduler on every node
 // of random clusters. It runs PreFilter and Filter of Kubernetes' own default profile.
 //
 // Our side gets the objects in their cached form. The clusters avoid the intended differences

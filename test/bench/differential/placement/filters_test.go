@@ -11,7 +11,7 @@ import (
 	"k8s.io/kubernetes/pkg/scheduler/framework/plugins/names"
 	"k8s.io/utils/ptr"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover/placement"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan/placement"
 )
 
 // two nodes: "db" leaves n0, and "web" runs on n1.

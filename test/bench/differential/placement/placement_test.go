@@ -9,7 +9,7 @@ import (
 	"k8s.io/kubernetes/pkg/scheduler/framework/plugins/names"
 	"pgregory.net/rapid"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover/placement"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan/placement"
 )
 
 // TestMain defaults to a number of clusters that takes seconds. Flags override it.

@@ -15,7 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/pkg/failover/placement"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan/placement"
 )
 
 const (
