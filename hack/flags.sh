@@ -68,7 +68,7 @@ ha-sidecar accepts all flags of external-attacher v4.13, external-provisioner v6
 |---|---|
 | `--leader-election` | on by default |
 | `--worker-threads`, `--timeout`, `--retry-interval-*`, `--default-fstype`, `--extra-create-metadata` | apply to every controller that has them. Of several values the last one counts, which is reported. The default timeout of the provisioner and the resizer is 15s, not 10s |
-| `--kube-api-qps`, `--kube-api-burst` | If neither is set, there is no limit with API Priority and Fairness, and 50 QPS without it. If only one is set, the other is 5 (QPS) or 10 (burst) |
+| `--kube-api-qps`, `--kube-api-burst` | If neither is set, only the API server limits the requests, by API Priority and Fairness. If only one is set, the other is 5 (QPS) or 10 (burst) |
 | `--kube-api-capacity-qps`, `--kube-api-capacity-burst` | If neither is set, the limit above applies. If only one is set, the other is 1 (QPS) or 5 (burst) |
 | `--feature-gates` | Only Topology=false, VolumeAttributesClass=false, CSIVolumeGroupSnapshot=false and CrossNamespaceVolumeDataSource=true have an effect. HonorPVReclaimPolicy=false is refused |
 | `--resize-timeout`, `--modify-timeout` | The longer one applies to both calls, and overrides `--timeout` |

@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,10 +19,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/standin"
 )
 
-// The rate limit for servers without API Priority and Fairness, and for events.
+// The rate limit of Clients.Events.
 const (
-	fallbackQPS   = 50
-	fallbackBurst = 100
+	eventsQPS   = 50
+	eventsBurst = 100
 )
 
 // The rate limit of Clients.BulkEvents.
@@ -39,8 +40,7 @@ type Config struct {
 	Kubeconfig string
 	// Master overrides the server's URL.
 	Master string
-	// QPS and Burst of 0 mean automatic: no limit where the server has API
-	// priority and fairness, 50 and 100 elsewhere.
+	// A QPS of 0 leaves the limit to the server's API Priority and Fairness.
 	QPS   float32
 	Burst int
 	// CapacityQPS and CapacityBurst are a separate limit for Clients.Capacity. With 0 it is Clients.Work.
@@ -97,9 +97,11 @@ func NewClients(ctx context.Context, cfg Config) (*Clients, error) {
 	if clients.Lease, err = kubernetes.NewForConfig(lease); err != nil {
 		return nil, fmt.Errorf("creating the lease client: %w", err)
 	}
-	if err := setRateLimit(ctx, cfg, base); err != nil {
+	if err := waitForServer(ctx, clients.Lease.Discovery().RESTClient(), base.Host); err != nil {
 		return nil, err
 	}
+
+	base.QPS, base.Burst = cmp.Or(cfg.QPS, -1), cfg.Burst
 	blocked := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/events")
 	reviews := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/reviews")
 	reviews.QPS = -1 // each caller bounds its own
@@ -118,7 +120,7 @@ func NewClients(ctx context.Context, cfg Config) (*Clients, error) {
 		&clients.Work:          work,
 		&clients.BlockedEvents: blocked,
 		&clients.Reviews:       reviews,
-		&clients.Events:        limited("events", fallbackQPS, fallbackBurst),
+		&clients.Events:        limited("events", eventsQPS, eventsBurst),
 		&clients.BulkEvents:    limited("events", bulkQPS, bulkBurst),
 	} {
 		if *client, err = kubernetes.NewForConfig(config); err != nil {

@@ -11,19 +11,14 @@ import (
 	"testing"
 	"time"
 
-	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
 	"k8s.io/client-go/kubernetes"
 )
 
-// apiServer answers /version with or without the header of API priority and
-// fairness, and the rest with h.
-func apiServer(t *testing.T, fair bool, h http.HandlerFunc) *httptest.Server {
+// apiServer answers /version, and the rest with h.
+func apiServer(t *testing.T, h http.HandlerFunc) *httptest.Server {
 	t.Helper()
 	mux := http.NewServeMux()
 	mux.HandleFunc("/version", func(w http.ResponseWriter, _ *http.Request) {
-		if fair {
-			w.Header().Set(flowcontrolv1.ResponseHeaderMatchedFlowSchemaUID, "uid")
-		}
 		_, _ = w.Write([]byte("{}"))
 	})
 	if h != nil {
@@ -36,7 +31,7 @@ func apiServer(t *testing.T, fair bool, h http.HandlerFunc) *httptest.Server {
 
 func TestClientsHaveOwnAgentsAndLimits(t *testing.T) {
 	agents := make(chan string, 10)
-	srv := apiServer(t, true, func(w http.ResponseWriter, r *http.Request) {
+	srv := apiServer(t, func(w http.ResponseWriter, r *http.Request) {
 		agents <- r.UserAgent()
 		w.WriteHeader(http.StatusNotFound)
 	})
@@ -58,14 +53,14 @@ func TestClientsHaveOwnAgentsAndLimits(t *testing.T) {
 	if l := clients.Work.CoreV1().RESTClient().GetRateLimiter(); l != nil {
 		t.Error("writes are throttled although the server has priority and fairness")
 	}
-	if l := clients.Events.CoreV1().RESTClient().GetRateLimiter(); l == nil || l.QPS() != fallbackQPS {
+	if l := clients.Events.CoreV1().RESTClient().GetRateLimiter(); l == nil || l.QPS() != eventsQPS {
 		t.Error("events are not throttled")
 	}
 }
 
 func TestCapacityClientHasOwnLimit(t *testing.T) {
 	agents := make(chan string, 1)
-	srv := apiServer(t, true, func(w http.ResponseWriter, r *http.Request) {
+	srv := apiServer(t, func(w http.ResponseWriter, r *http.Request) {
 		agents <- r.UserAgent()
 		w.WriteHeader(http.StatusNotFound)
 	})
@@ -111,7 +106,7 @@ func TestCapacityClientHasOwnLimit(t *testing.T) {
 // A renewal that hangs must leave time for another before the deadline.
 func TestLeaseClientTimesOut(t *testing.T) {
 	unblock := make(chan struct{})
-	srv := apiServer(t, true, func(http.ResponseWriter, *http.Request) { <-unblock })
+	srv := apiServer(t, func(http.ResponseWriter, *http.Request) { <-unblock })
 	defer close(unblock)
 	clients, err := NewClients(t.Context(), Config{Kubeconfig: kubeconfig(t, srv.URL), LeaseTimeout: 50 * time.Millisecond})
 	if err != nil {

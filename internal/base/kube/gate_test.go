@@ -66,7 +66,7 @@ func TestGate(t *testing.T) {
 // The gate covers the clients of the controllers, and can close at any time.
 func TestClientsWriteOnlyWhileTheyMay(t *testing.T) {
 	var writes atomic.Int32
-	srv := apiServer(t, true, func(w http.ResponseWriter, r *http.Request) {
+	srv := apiServer(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {
 			writes.Add(1)
 		}
@@ -101,7 +101,7 @@ func TestClientsWriteOnlyWhileTheyMay(t *testing.T) {
 }
 
 func TestBlockedEventsAreWrittenOnlyWhileBlocked(t *testing.T) {
-	srv := apiServer(t, true, func(w http.ResponseWriter, _ *http.Request) {
+	srv := apiServer(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = io.WriteString(w, `{"kind":"ConfigMap","apiVersion":"v1"}`)
 	})

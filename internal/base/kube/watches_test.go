@@ -18,7 +18,11 @@ import (
 // An informer resumes a watch that just ends, and lists all objects again after an event of the type Error.
 func TestBrokenWatchEndsWithoutAnError(t *testing.T) {
 	received := make(chan struct{})
-	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/version" {
+			return
+		}
+
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = fmt.Fprintln(w, `{"type":"ADDED","object":{"apiVersion":"v1","kind":"Node"}}`)
 		_ = http.NewResponseController(w).Flush()
@@ -34,7 +38,7 @@ func TestBrokenWatchEndsWithoutAnError(t *testing.T) {
 	config.CAData = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	ctx, cancel := context.WithCancel(standin.NewContext(t.Context(), standin.Set{API: config}))
 	defer cancel()
-	clients, err := NewClients(ctx, Config{QPS: 10, Burst: 10})
+	clients, err := NewClients(ctx, Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

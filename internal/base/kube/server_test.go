@@ -9,8 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/rest"
 )
+
+func waitFor(ctx context.Context, srv *httptest.Server) error {
+	return waitForServer(ctx, discovery.NewDiscoveryClientForConfigOrDie(&rest.Config{Host: srv.URL}).RESTClient(), srv.URL)
+}
 
 // A starting API server first drops connections, then refuses requests until it has loaded the roles.
 func TestWaitsForAStartingServer(t *testing.T) {
@@ -27,40 +32,15 @@ func TestWaitsForAStartingServer(t *testing.T) {
 	defer srv.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := setRateLimit(ctx, Config{}, &rest.Config{Host: srv.URL}); err != nil {
-		t.Errorf("setRateLimit() = %v, want it to wait for the server", err)
+	if err := waitFor(ctx, srv); err != nil {
+		t.Errorf("waitForServer() = %v, want it to wait for the server", err)
 	}
 	if n := asked.Load(); n < 6 {
 		t.Errorf("%d requests, want retries until one succeeds", n)
 	}
 }
 
-func TestRateLimit(t *testing.T) {
-	for name, c := range map[string]struct {
-		fair  bool
-		cfg   Config
-		qps   float32
-		burst int
-	}{
-		"priority and fairness":      {fair: true, qps: -1},
-		"none":                       {qps: fallbackQPS, burst: fallbackBurst},
-		"asked for":                  {cfg: Config{QPS: 7, Burst: 9}, qps: 7, burst: 9},
-		"asked for in spite of fair": {fair: true, cfg: Config{QPS: 7, Burst: 9}, qps: 7, burst: 9},
-	} {
-		t.Run(name, func(t *testing.T) {
-			srv := apiServer(t, c.fair, nil)
-			base := &rest.Config{Host: srv.URL}
-			if err := setRateLimit(t.Context(), c.cfg, base); err != nil {
-				t.Fatal(err)
-			}
-			if base.QPS != c.qps || base.Burst != c.burst {
-				t.Errorf("setRateLimit() gives %v and %d, want %v and %d", base.QPS, base.Burst, c.qps, c.burst)
-			}
-		})
-	}
-}
-
-func TestRateLimitErrorNamesTheServer(t *testing.T) {
+func TestErrorNamesTheServer(t *testing.T) {
 	for name, c := range map[string]struct {
 		// respond gets the number of the request, and can make the caller give up.
 		respond func(w http.ResponseWriter, request int32, giveUp func())
@@ -81,10 +61,10 @@ func TestRateLimitErrorNamesTheServer(t *testing.T) {
 			var requests atomic.Int32
 			srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { c.respond(w, requests.Add(1), cancel) }))
 			defer srv.Close()
-			err := setRateLimit(ctx, Config{}, &rest.Config{Host: srv.URL})
+			err := waitFor(ctx, srv)
 			if err == nil || !strings.Contains(err.Error(), srv.URL) || !strings.Contains(err.Error(), c.want) ||
 				!strings.Contains(err.Error(), "check the network and the credentials") {
-				t.Errorf("setRateLimit() = %v, want one that names %s, %q and what to check", err, srv.URL, c.want)
+				t.Errorf("waitForServer() = %v, want one that names %s, %q and what to check", err, srv.URL, c.want)
 			}
 		})
 	}
