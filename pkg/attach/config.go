@@ -101,6 +101,7 @@ type Config struct {
 	// that HoldOff can be skipped. Nil: unknown.
 	Settled func() bool
 	// AwaitsHold, if set, reports whether a Node may have fenced mounts although it has no hold yet. Nothing is published to it.
+	// For a Node that has been deleted, it gets one that has only the name.
 	AwaitsHold func(*v1.Node) bool
 	// Released, if set, is called when Holds becomes false for a volume. It must not block.
 	Released func(volume.Handle)

@@ -105,6 +105,7 @@ func (c *Controller) onPVChange(before, pv *v1.PersistentVolume) {
 // Node stops being Ready, because their detach then no longer waits for a snapshot or a clone.
 func (c *Controller) onNodeChange(before, after *v1.Node) {
 	if before == nil {
+		c.enqueueNode(after.Name) // a reboot may have ended the hold of its predecessor
 		return
 	}
 

@@ -186,7 +186,7 @@ func (c *Controller) liveHold(ctx context.Context, k volume.Key) (bool, error) {
 	node, err := c.cfg.Client.CoreV1().Nodes().Get(ctx, k.Node, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
-		return false, nil
+		return c.mayHaveFencedMounts(deletedNode(k.Node)), nil
 	case err != nil:
 		return false, fmt.Errorf("reading Node %s: %w", k.Node, err)
 	}

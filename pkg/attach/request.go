@@ -8,6 +8,7 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
@@ -27,11 +28,16 @@ func (c *Controller) facts(k volume.Key) facts {
 	}
 
 	f.nodeID, _ = c.nodeID(k.Node)
-	if node, err := c.nodes.Get(k.Node); err == nil {
-		f.held = c.mayHaveFencedMounts(node)
+	node, err := c.nodes.Get(k.Node)
+	if err != nil { // a lister only fails with NotFound
+		node = deletedNode(k.Node)
 	}
+	f.held = c.mayHaveFencedMounts(node)
 	return f
 }
+
+// deletedNode stands for a Node that does not exist. Its machine keeps its fenced mounts, and its CSINode may outlive it.
+func deletedNode(name string) *v1.Node { return &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}} }
 
 // mayHaveFencedMounts reports whether a publish to a node could revive an old mount, or give a volume the LUN under one.
 func (c *Controller) mayHaveFencedMounts(node *v1.Node) bool {

@@ -107,6 +107,30 @@ func TestNodeThatRegistersAfterARebootIsNotHeld(t *testing.T) {
 	})
 }
 
+// The pod's attachment waits for the hold, which then goes with the Node.
+func TestDeletedNodeWithFencedMountsGetsNoVolume(t *testing.T) {
+	playBothDetaches(t, func(w *world) {
+		w.cut("n1")
+		w.await("the pod runs elsewhere", 2*time.Minute, w.allRun)
+		w.do(func() {
+			w.reconnect(w.machine("n1"))
+			w.addWorkload("db-other", "n1", blockDriver)
+		})
+		w.run(time.Minute)
+
+		w.cut("n1")
+		w.each(w.removeNode, "n1")
+		w.run(time.Minute)
+		w.await("the node lacks the volume", 0, func() bool { return !w.storage.published.Has(publication{"db-other", "n1"}) })
+
+		w.do(func() {
+			w.reboot(w.machine("n1"))
+			w.reconnect(w.machine("n1"))
+		})
+		w.await("the other pod runs after a reboot", 10*time.Minute, w.allRun)
+	})
+}
+
 func TestNodeGetsNoVolumeUntilItsHoldIsBack(t *testing.T) {
 	playBothDetaches(t, func(w *world) {
 		w.cut("n1")
