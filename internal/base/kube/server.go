@@ -29,8 +29,11 @@ func waitForServer(ctx context.Context, client rest.Interface, host string) erro
 	err := wait.PollUntilContextCancel(ctx, probeInterval, true, func(ctx context.Context) (bool, error) {
 		// Every authenticated client may read the version.
 		err := client.Get().AbsPath("/version").Timeout(probeTimeout).MaxRetries(0).Do(ctx).Error()
-		if err == nil || ctx.Err() != nil {
-			return err == nil, nil // an interrupted request says nothing about the server
+		if err == nil {
+			return true, nil
+		}
+		if ctx.Err() != nil {
+			return false, ctx.Err() // an interrupted request says nothing about the server
 		}
 
 		last = err

@@ -109,7 +109,7 @@ func TestWorkloadOf(t *testing.T) {
 		var workloads []budget.Workload
 		for _, w := range []*world{one, two} {
 			for _, pod := range w.pods {
-				workloads = append(workloads, budget.Workload(budget.WorkloadOf(pod)))
+				workloads = append(workloads, budget.WorkloadOf(pod))
 			}
 		}
 		if same := workloads[0] == workloads[1]; same != tc.same {
