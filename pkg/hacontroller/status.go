@@ -118,8 +118,11 @@ func (s *shown) withdraw(existing sets.Set[types.UID]) {
 	}
 }
 
+// Progress is the state of one move.
+type Progress = move.Progress
+
 // Progress returns the moves that are under way, oldest first.
-func (hac *HAController) Progress() (moves []move.Progress) {
+func (hac *HAController) Progress() (moves []Progress) {
 	hac.mu.Lock()
 	all := slices.Collect(maps.Values(hac.progress))
 	hac.mu.Unlock()

@@ -110,7 +110,7 @@ func TestWhatIsUselessForADriverIsSaid(t *testing.T) {
 
 func TestDetachThatRevokesNothingGetsAWarning(t *testing.T) {
 	for _, driver := range []string{"rbd.csi.ceph.com", "driver.longhorn.io", "org.democratic-csi.iscsi"} {
-		for _, flag := range []string{"--fence=detach", "--arg=--fence=Unpublish"} {
+		for _, flag := range []string{"--fence=detach", "--arg=--fence=Detach"} {
 			wantWords(t, reportOf(t, csiDriver(driver)+deployment("controller", "csi-attacher"), flag), "will not use --fence")
 		}
 	}

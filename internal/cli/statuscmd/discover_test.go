@@ -237,6 +237,6 @@ func TestAddressNeedsNoAPIServer(t *testing.T) {
 	for _, address := range []string{strings.TrimPrefix(leader.URL, "http://"), leader.URL + "/"} {
 		run(t, "status -n shop --address "+address).want(t, 0, "Version: v0.2.0", "1 of 1")
 	}
-	run(t, "status --address "+serve(t, http.NotFoundHandler()).URL).want(t, exitNoAnswer, "older ha-sidecar or another program")
+	run(t, "status --address "+serve(t, http.NotFoundHandler()).URL).want(t, exitNoAnswer, "it is another program")
 	run(t, "status --address 8080").want(t, exitNoAnswer, "--address", "missing port")
 }

@@ -56,8 +56,8 @@ func TestEveryReasonHasOneRowAndEveryRowAReason(t *testing.T) {
 			declared[reason] = true
 		}
 	}
-	// The first two are deprecated. The others are hacontroller's released spellings of two rows.
-	for _, reason := range []Reason{"PodNotStarted", "LowerOrdinalFirst", "DaemonSet", "Ownerless"} {
+	// These are hacontroller's released spellings of two rows.
+	for _, reason := range []Reason{"DaemonSet", "Ownerless"} {
 		if !declared[reason] {
 			t.Errorf("the released reason %s is gone", reason)
 		}
