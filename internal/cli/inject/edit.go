@@ -155,6 +155,7 @@ func (e *edit) setRollingUpdate(spec *kyaml.RNode) error {
 
 // field returns the value of a key, and creates it with the given kind if it is missing or null.
 // Of a key that a chart has rendered twice, the last one counts, as it does for kubectl.
+// kyaml's LookupCreate would take the first one, and would lose what is added below a null.
 func field(parent *kyaml.RNode, key string, kind kyaml.Kind) *kyaml.Node {
 	node := parent.YNode()
 	for i := len(node.Content) - 2; i >= 0; i -= 2 {
@@ -181,7 +182,8 @@ func nameOf(container *kyaml.Node) string {
 	return field(kyaml.NewRNode(container), "name", kyaml.ScalarNode).Value
 }
 
-// set gives a key a value, unless that is nil.
+// set gives a key a value, unless that is nil. kyaml's SetField would keep the quotes of the old value, and so turn a
+// number into a string.
 func set[T any](parent *kyaml.RNode, key string, value *T) error {
 	if value == nil {
 		return nil

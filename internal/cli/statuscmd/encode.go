@@ -50,7 +50,8 @@ func escape(data []byte, format string) []byte {
 	return out.Bytes()
 }
 
-// toYAML keeps the order of the JSON's fields.
+// toYAML converts JSON to YAML, and keeps the order of the fields. sigs.k8s.io/yaml does not fit: it prints a character
+// such as U+202E without quotes, where no escape can replace it.
 func toYAML(data []byte) ([]byte, error) {
 	var root yaml.Node
 	if err := yaml.Unmarshal(data, &root); err != nil {
