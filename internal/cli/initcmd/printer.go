@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	kyaml "sigs.k8s.io/kustomize/kyaml/yaml"
+
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 )
 
@@ -19,15 +21,12 @@ const (
 	openMap = "{"
 )
 
-var (
-	plainScalar = regexp.MustCompile(`^[a-z/][a-z0-9./-]*$`)
-	// keywords are no text in YAML 1.1, which Helm reads.
-	keywords = []string{"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
-)
+var plainScalar = regexp.MustCompile(`^[a-z/][a-z0-9./-]*$`)
 
-// scalar returns YAML for a text. Go's escapes are a subset of YAML's.
+// scalar returns YAML for a text, on one line, so that it also fits in a setting that is commented out. It quotes a word
+// such as "no", which is no text in the YAML 1.1 that Helm reads. Go's escapes are a subset of YAML's.
 func scalar(text string) string {
-	if plainScalar.MatchString(text) && !slices.Contains(keywords, text) {
+	if plainScalar.MatchString(text) && !kyaml.IsValueNonString(text) {
 		return text
 	}
 	return strconv.QuoteToASCII(text)
