@@ -41,7 +41,8 @@ func requestAt(ctx context.Context, address string, query url.Values) (report st
 	return report, nil
 }
 
-// request reads a report over a connection.
+// request reads a report over a connection. It uses no http.Transport, because the stream of a port-forward is no
+// net.Conn, and because forward must recognize a closed stream by io.ErrUnexpectedEOF.
 func request(ctx context.Context, conn io.ReadWriter, query url.Values) (report status.Report, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+status.Path+"?"+query.Encode(), nil)
 	if err != nil {
