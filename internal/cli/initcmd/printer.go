@@ -41,18 +41,14 @@ func (w *printer) line(text string) {
 
 func (w *printer) String() string { return strings.Join(w.lines, "\n") + "\n" }
 
-// wrap begins the first line with first, and the others with rest.
+// wrap begins the first line with first, and the others with rest. It prints nothing for an empty text.
 func (w *printer) wrap(first, rest, text string) {
-	line := ""
-	for word := range strings.FieldsSeq(text) {
-		if line != "" && len(first+line+word) > width {
-			w.line(first + line)
-			first, line = rest, ""
-		}
-		line += word + " "
+	if text == "" {
+		return
 	}
-	if line != "" {
-		w.line(first + line)
+
+	for _, line := range statuscmd.Wrap(first, rest, text, width) {
+		w.line(line)
 	}
 }
 

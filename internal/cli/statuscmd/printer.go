@@ -55,20 +55,32 @@ func (p printer) line(format string, args ...any) {
 
 // field prints a label, and a value that begins in the given column on each of its lines.
 func (p printer) field(column int, label, format string, args ...any) {
-	p.line("%s", markup(p.wrap(column, label, markupf(format, args...))))
+	lines := p.wrap(column, label, markupf(format, args...))
+	p.line("%s", markup(strings.Join(lines, "\n")))
 }
 
-func (p printer) wrap(column int, label string, value markup) string {
-	line, used := fmt.Sprintf("%-*s", column-1, label), column-1
-	for word := range strings.FieldsSeq(string(value)) {
-		length := 1 + utf8.RuneCountInString(styleSequence.ReplaceAllString(word, ""))
-		overflows := p.width > 0 && used+length > p.width
-		if overflows && used >= column {
-			line, used = line+"\n"+strings.Repeat(" ", column-1), column-1
+// wrap returns the lines of a field.
+func (p printer) wrap(column int, label string, value markup) []string {
+	return Wrap(fmt.Sprintf("%-*s ", column-1, label), strings.Repeat(" ", column), string(value), p.width)
+}
+
+// Wrap breaks a text between words into lines that fit the width, or into one line if that is 0. The first line begins
+// with first, and the others with rest. A word that is too long stays whole, so that it can be copied.
+func Wrap(first, rest, text string, width int) (lines []string) {
+	line := first
+	for i, word := range strings.Fields(text) {
+		if i > 0 && width > 0 && visibleLength(line+word) > width {
+			lines = append(lines, strings.TrimSuffix(line, " "))
+			line = rest
 		}
-		line, used = line+" "+word, used+length
+		line += word + " "
 	}
-	return line
+	return append(lines, strings.TrimSuffix(line, " "))
+}
+
+// visibleLength counts the characters of a text without its colors.
+func visibleLength(text string) int {
+	return utf8.RuneCountInString(styleSequence.ReplaceAllString(text, ""))
 }
 
 func (p printer) paint(s style, text string) markup {

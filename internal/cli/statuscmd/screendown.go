@@ -215,7 +215,7 @@ func (sc screen) showCause(label, text string) {
 		if keep < len(whole) {
 			text = string(whole[:keep/2]) + " [...] " + string(whole[len(whole)-keep/2:])
 		}
-		if strings.Count(sc.wrap(detailColumn, label, markup(plain(text))), "\n") < sc.causeLines {
+		if len(sc.wrap(detailColumn, label, markup(plain(text)))) <= sc.causeLines {
 			break
 		}
 	}

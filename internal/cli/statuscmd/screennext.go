@@ -52,6 +52,6 @@ func (p printer) formatNext(next status.Next) string {
 		return ""
 	}
 
-	why := strings.TrimSpace(strings.ReplaceAll(p.wrap(1, "", markupf("%s", next.Why)), "\n ", "\n"))
+	why := strings.Join(Wrap("", "", plain(next.Why), p.width), "\n")
 	return fmt.Sprintf("\n%s\n%s %s\n", why, p.paint(bold, "Next:"), plain(next.Command))
 }
