@@ -158,11 +158,9 @@ func descriptors(names []string) []descriptor {
 	return slices.DeleteFunc(allControllers(), func(row descriptor) bool { return !slices.Contains(names, row.name) })
 }
 
-// enabled resolves --controllers as kube-controller-manager does: "name" enables a controller,
-// "-name" disables it, and "*" enables all that are neither disabled nor optIn.
+// enabled returns the controllers that --controllers selects, or why those cannot run together.
 func (o *Options) enabled() ([]string, error) {
-	listed := func(s string) bool { return slices.Contains(o.Controllers, s) }
-	if listed(controllerNode) {
+	if slices.Contains(o.Controllers, controllerNode) {
 		if len(o.Controllers) > 1 || o.NodeDeployment.Enabled {
 			return nil, errors.New("--controllers: nodecontroller runs alone: give it a process of its own, without --node-deployment")
 		}
@@ -178,9 +176,7 @@ func (o *Options) enabled() ([]string, error) {
 
 	var enabled []string
 	for _, row := range o.rows() {
-		byDefault := listed("*") && !row.optIn
-		wanted := byDefault || listed(row.name)
-		if wanted && !listed("-"+row.name) {
+		if kube.ControllerEnabled(o.Controllers, row.name, row.optIn) {
 			enabled = append(enabled, row.name)
 		}
 	}

@@ -21,7 +21,7 @@ const fenceOwner = "fence-test"
 
 // chooseAddresses returns what the leader would block. It spares every other node, even one that has failed.
 func (t *test) chooseAddresses(ctx context.Context, node *v1.Node, driver string) ([]string, error) {
-	stated, _ := fenceaddress.Parse(t.installedFlag("--fence-addresses")) // the leader would not run with an invalid one
+	stated, _ := fenceaddress.Parse(t.installedFlag("fence-addresses")) // the leader would not run with an invalid one
 	published, publishedErr := fenceaddress.List(ctx, t.dynamic, driver)
 	nodes, nodesErr := t.client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	csiNodes, csiNodesErr := t.client.StorageV1().CSINodes().List(ctx, metav1.ListOptions{})

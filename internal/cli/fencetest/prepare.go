@@ -10,6 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
@@ -30,10 +31,10 @@ func (t *test) prepare(ctx context.Context) error {
 
 // installedFlag returns the items of a list among the leader's flags.
 func (t *test) installedFlag(name string) (items []string) {
-	words := strings.Fields(strings.ReplaceAll(coverage.CommandLine(t.installed.Container), name+" ", name+"="))
-	for _, word := range words {
-		if value, ok := strings.CutPrefix(word, name+"="); ok && value != "" {
-			items = append(items, strings.Split(value, ",")...)
+	words := strings.Fields(coverage.CommandLine(t.installed.Container))
+	for flag := range kube.Flags(words) {
+		if flag.Name == name && flag.Value != "" {
+			items = append(items, strings.Split(flag.Value, ",")...)
 		}
 	}
 	return items
@@ -41,7 +42,7 @@ func (t *test) installedFlag(name string) (items []string) {
 
 // flaggedKind returns the fence that the leader's flags declare for the class, or "".
 func (t *test) flaggedKind() classfence.Kind {
-	flag, _ := classfence.ParseFlag(t.installedFlag("--class-fences")) // the leader would not run with an invalid one
+	flag, _ := classfence.ParseFlag(t.installedFlag("class-fences")) // the leader would not run with an invalid one
 	return flag[t.class.Name]
 }
 

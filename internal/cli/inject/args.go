@@ -9,13 +9,14 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
 
 // flags is a command line, by the flags' names without dashes. A flag without a value has "true".
 type flags map[string]string
 
 var (
-	flagSyntax = regexp.MustCompile(`^--?[a-zA-Z]`)
 	// reference also matches $$, with which Kubernetes escapes a reference to a variable.
 	reference = regexp.MustCompile(`\$\$|\$\([^)]+\)`)
 	// listFlags add up if they are repeated. Of any other flag, the last value counts.
@@ -55,28 +56,18 @@ func flagsOf(c v1.Container) (flags, error) {
 // isVariable reports whether a value is only known in the running pod.
 func isVariable(value string) bool { return strings.Contains(value, "$(") }
 
-// parseFlags reads -name=value, --name=value, --name value and --name. It skips empty arguments, which charts render.
+// parseFlags reads a command line. It refuses one that would not mean the same once it is written as --name=value.
 func parseFlags(args []string) (flags, error) {
 	parsed := flags{}
-	for len(args) > 0 {
-		arg := args[0]
-		if args = args[1:]; arg == "" {
-			continue
+	for flag := range kube.Flags(args) {
+		if flag.Name == "" {
+			return nil, fmt.Errorf("has the argument %q, which is no flag", flag.Value)
 		}
-		if !flagSyntax.MatchString(arg) {
-			return nil, fmt.Errorf("has the argument %q, which is no flag", arg)
+		if flag.Separate && strings.EqualFold(flag.Value, "false") {
+			return nil, fmt.Errorf("has --%s and %s as two arguments, which switches that flag on", flag.Name, flag.Value)
 		}
-		name, value, hasValue := strings.Cut(strings.TrimLeft(arg, "-"), "=")
-		switch {
-		case hasValue:
-		case len(args) == 0, args[0] == "", flagSyntax.MatchString(args[0]):
-			value = "true"
-		case strings.EqualFold(args[0], "false"):
-			return nil, fmt.Errorf("has %s and %s as two arguments, which switches that flag on", arg, args[0])
-		default:
-			value, args = args[0], args[1:]
-		}
-		parsed.add(strings.ReplaceAll(name, "_", "-"), value)
+
+		parsed.add(flag.Name, flag.Value)
 	}
 	return parsed, nil
 }
@@ -116,11 +107,8 @@ func (f flags) requiresProof() bool {
 // runs reports whether an ha-sidecar with these flags runs a controller.
 func (f flags) runs(c controller) bool {
 	listed := strings.Split(f.valueOr("controllers", "*"), ",")
-	implied := slices.Contains(listed, "*") && c != resizer && c != snapshotter
-	if slices.Contains(listed, "-"+string(c)) {
-		return false
-	}
-	return implied || slices.Contains(listed, string(c))
+	optIn := c == resizer || c == snapshotter
+	return kube.ControllerEnabled(listed, string(c), optIn)
 }
 
 // args returns the command line in alphabetical order.
