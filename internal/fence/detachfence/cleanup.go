@@ -40,29 +40,20 @@ func Cleanup(ctx context.Context, client kubernetes.Interface, namespace string,
 		_, _ = fmt.Fprintf(out, "Released VolumeAttachment %s, whose move is unfinished. Reboot node %s before it uses the volume again.\n", va.Name, va.Spec.NodeName)
 	}
 
-	// The names of the nodes are printed first, because they are lost with the ConfigMap.
-	configMaps := client.CoreV1().ConfigMaps(namespace)
-	printKeptOff(ctx, configMaps, out)
-
-	err = configMaps.Delete(ctx, ConfigMap, metav1.DeleteOptions{})
-	if err != nil && !apierrors.IsNotFound(err) {
-		errs = append(errs, fmt.Errorf("deleting ConfigMap %s: %w", ConfigMap, err))
-	}
-
+	errs = append(errs, deleteKeepOff(ctx, client.CoreV1().ConfigMaps(namespace), out))
 	return errors.Join(errs...)
 }
 
-// printKeptOff names the nodes that the ConfigMap protects. A failed read is only printed, because the Job of an older
-// chart may only delete it.
-func printKeptOff(ctx context.Context, client coreclient.ConfigMapInterface, out io.Writer) {
+// deleteKeepOff names the nodes that the ConfigMap protects, and then deletes it.
+func deleteKeepOff(ctx context.Context, client coreclient.ConfigMapInterface, out io.Writer) error {
 	keepOff, err := client.Get(ctx, ConfigMap, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		return
+		return nil
 	}
 
+	// The names are lost with the ConfigMap, and the user would not know which nodes to reboot.
 	if err != nil {
-		_, _ = fmt.Fprintf(out, "Reboot each node that has not rebooted since it was fenced. Their names could not be read: %v\n", err)
-		return
+		return fmt.Errorf("reading ConfigMap %s: %w", ConfigMap, err)
 	}
 
 	nodes := sets.New[string]()
@@ -75,6 +66,12 @@ func printKeptOff(ctx context.Context, client coreclient.ConfigMapInterface, out
 	for _, node := range sets.List(nodes) {
 		_, _ = fmt.Fprintf(out, "A fenced volume may still be mounted on node %s. Reboot the node before it gets another volume.\n", node)
 	}
+
+	err = client.Delete(ctx, ConfigMap, metav1.DeleteOptions{})
+	if err != nil && !apierrors.IsNotFound(err) {
+		return fmt.Errorf("deleting ConfigMap %s: %w", ConfigMap, err)
+	}
+	return nil
 }
 
 func unpinByName(ctx context.Context, client storageclient.VolumeAttachmentInterface, name string) error {

@@ -180,8 +180,8 @@ func TestCleanupNamesTheNodesThatMayHaveAFencedMount(t *testing.T) {
 		readErr error
 		want    []string
 	}{
-		"it may read the ConfigMap": {nil, []string{"node n1.", "node n2.", "node n3."}},
-		"it may only delete it":     {errors.New("forbidden"), []string{"could not be read: forbidden"}},
+		"it reads the ConfigMap": {nil, []string{"node n1.", "node n2.", "node n3."}},
+		"the read fails":         {errors.New("timeout"), nil},
 	} {
 		api := fakeapi.New(&v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: ConfigMap, Namespace: "ns"}, Data: map[string]string{
 			"a": entry{PV: "a", Node: "n1"}.encode(), "b": entry{PV: "b", Node: "n1"}.encode(), "c": entry{PV: "c", Node: "n2"}.encode(),
@@ -189,8 +189,11 @@ func TestCleanupNamesTheNodesThatMayHaveAFencedMount(t *testing.T) {
 		}})
 		api.PrependReactor("get", "configmaps", func(clienttesting.Action) (bool, runtime.Object, error) { return c.readErr != nil, nil, c.readErr })
 		var out strings.Builder
-		if err := Cleanup(t.Context(), api, "ns", &out); err != nil || len(fakeapi.List[v1.ConfigMap](api)) > 0 {
-			t.Errorf("%s: the ConfigMap is not deleted: %v", name, err)
+		if err := Cleanup(t.Context(), api, "ns", &out); !errors.Is(err, c.readErr) {
+			t.Errorf("%s: got %v, want %v", name, err, c.readErr)
+		}
+		if kept := len(fakeapi.List[v1.ConfigMap](api)) > 0; kept != (c.readErr != nil) {
+			t.Errorf("%s: the ConfigMap is kept: %t", name, kept)
 		}
 		if !slices.EqualFunc(slices.Collect(strings.Lines(out.String())), c.want, strings.Contains) {
 			t.Errorf("%s: want a line for each of %q:\n%s", name, c.want, &out)
