@@ -1314,7 +1314,7 @@ spec:
       expression: oldObject.status.?volumesInUse.orValue([])
     - name: inUseAfter
       expression: object.status.?volumesInUse.orValue([])
-  # The reason is Forbidden, because older versions take the default, Invalid, for a lost race.
+  # The reason is Forbidden, because the default, Invalid, is also the answer to a patch that has lost a race.
   validations:
     - expression: >-
         object.metadata.?labels.orValue({}) == oldObject.metadata.?labels.orValue({}) &&

@@ -77,7 +77,7 @@ type Protection struct {
 	Pods     int      `json:"pods"`
 	LostPath Coverage `json:"lostPath"`
 	DeadNode Coverage `json:"deadNode"`
-	// Stopped and PowerLoss count only the pods that have such an outcome, which an older leader does not give.
+	// Stopped and PowerLoss count only the pods that have such an outcome.
 	Stopped   Coverage `json:"stopped,omitzero"`
 	PowerLoss Coverage `json:"powerLoss,omitzero"`
 }

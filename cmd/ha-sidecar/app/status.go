@@ -209,7 +209,7 @@ func (d *debug) serveStatus(w http.ResponseWriter, req *http.Request) {
 	report, err := r.report(req.Context(), q)
 	switch {
 	case errors.Is(err, survey.ErrNoNode):
-		http.Error(w, err.Error(), http.StatusUnprocessableEntity) // 404 is the answer of an older version
+		http.Error(w, err.Error(), http.StatusUnprocessableEntity) // status takes 404 for the answer of another program
 		return
 	case err != nil:
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)

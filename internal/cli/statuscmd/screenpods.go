@@ -25,7 +25,7 @@ var forecasts = [...]struct{ name, label string }{
 	{"power loss", "  If it lost power with its BMC:"},
 }
 
-// decisive is how many of the forecasts count for the exit code. An older leader gives only those.
+// decisive is how many of the forecasts count for the exit code.
 const decisive = 2
 
 func outcomesOf(p status.Pod) [len(forecasts)]status.Outcome {

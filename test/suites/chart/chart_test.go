@@ -98,6 +98,7 @@ func TestBadValuesAreRefused(t *testing.T) {
 		"per node, two at once":   {perNode("provisioner.nodeDeployment.maxSurge=1"), "not allowed"},
 		"per node, no update":     {perNode("provisioner.nodeDeployment.maxUnavailable=0"), "minimum"},
 		"a socket nowhere":        {perNode("provisioner.nodeDeployment.socketDir=csi"), "does not match pattern"},
+		"a blank failover":        {with("failover=null"), "failover.evictDeadline has no value"},
 		"half the monitor":        {with("nodeMonitor.enabled=true", "nodeMonitor.interval=null"), "--reset-then-reuse-values"},
 		"cluster, no image":       {cluster()[:1], "sidecar.image.repository is required"},
 		"cluster, a word":         {with("cluster.enabled=no"), "want boolean"},

@@ -214,8 +214,8 @@ func TestClusterUsesOrRefusesEveryValue(t *testing.T) {
 	}
 }
 
-// helm upgrade --reuse-values replaces the chart's values by the old release's.
-func TestValuesOfAChartWithoutClusterRenderTheSame(t *testing.T) {
+// Helm removes the defaults of a section that is left blank.
+func TestBlankSectionsRenderLikeTheirDefaults(t *testing.T) {
 	t.Parallel()
 	old := t.TempDir()
 	must(t, os.CopyFS(old, os.DirFS(path(t))))

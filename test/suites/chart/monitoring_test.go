@@ -151,8 +151,8 @@ func TestMonitoringObjectsGetTheirLabels(t *testing.T) {
 	}
 }
 
-// helm upgrade --reuse-values replaces the chart's values by the old release's.
-func TestMonitoringHasItsDefaultsWithTheValuesOfAnOlderChart(t *testing.T) {
+// Helm removes the defaults of a section that is left blank.
+func TestMonitoringHasItsDefaultsIfItsSectionIsBlank(t *testing.T) {
 	t.Parallel()
 	old := t.TempDir()
 	must(t, os.CopyFS(old, os.DirFS(path(t))))

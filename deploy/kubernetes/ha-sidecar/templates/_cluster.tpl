@@ -1,5 +1,4 @@
-{{/* "true" if this release runs "ha-sidecar cluster". The value cluster is missing after
-helm upgrade --reuse-values from a chart that had none. */}}
+{{/* "true" if this release runs "ha-sidecar cluster". The value cluster is missing if it was left blank. */}}
 {{- define "ha-sidecar.cluster" -}}
 {{- if (.Values.cluster).enabled }}true{{ end -}}
 {{- end -}}

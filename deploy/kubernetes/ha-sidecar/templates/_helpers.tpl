@@ -87,7 +87,7 @@ the path of the values, for error messages. */}}
 
 {{/* failover.mode. YAML reads off without quotes as false. */}}
 {{- define "ha-sidecar.mode" -}}
-{{- .Values.failover.mode | default "off" -}}
+{{- (.Values.failover).mode | default "off" -}}
 {{- end -}}
 
 {{/* A number or a percentage. Helm would print a million from a file as 1e+06. */}}

@@ -134,7 +134,7 @@ spec:
   tolerations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- /* The value is missing if it was left blank, and after helm upgrade --reuse-values. */}}
+  {{- /* The value is missing if it was left blank. */}}
   {{- $nativeSidecar := ne (toString .Values.driver.nativeSidecar) "false" }}
   {{- if or .Values.initContainers (and $nativeSidecar (not $cluster)) }}
   initContainers:

@@ -1,4 +1,4 @@
-{{- /* The value monitoring is missing after helm upgrade --reuse-values from a chart that had none. */ -}}
+{{- /* The value monitoring is missing if it was left blank, and after ha-sidecar.renderNothing. */ -}}
 {{- $values := (.Values.monitoring).prometheusRule | default dict -}}
 {{- if $values.enabled }}
 {{- /* The Prometheus Operator names the job after the PodMonitor. */ -}}
