@@ -44,17 +44,19 @@ type content struct {
 // DeepCopyObject implements runtime.Object.
 func (c *content) DeepCopyObject() runtime.Object {
 	copied := *c
-	copied.ObjectMeta, copied.volumes, copied.members = *c.DeepCopy(), slices.Clone(c.volumes), slices.Clone(c.members)
+	copied.ObjectMeta = *c.DeepCopy()
+	copied.volumes = slices.Clone(c.volumes)
+	copied.members = slices.Clone(c.members)
 	return &copied
 }
 
 func (c *content) has(annotation string) bool { return metav1.HasAnnotation(c.ObjectMeta, annotation) }
 
-// own reports whether the snapshot is created by a call for this content.
-func (c *content) own() bool { return !c.imported() && !c.inGroup }
+// createsSnapshot reports whether the snapshot is created by a call for this content, and not with a group or by a user.
+func (c *content) createsSnapshot() bool { return !c.preProvisioned() && !c.inGroup }
 
-// imported reports whether the content is pre-provisioned.
-func (c *content) imported() bool { return len(c.volumes) == 0 }
+// preProvisioned reports whether the content names a snapshot that exists already, instead of the volumes to copy.
+func (c *content) preProvisioned() bool { return len(c.volumes) == 0 }
 
 // snapshot is what the driver reports on a snapshot or a group.
 type snapshot struct {
@@ -120,7 +122,7 @@ func (n names) protected(c *content) bool { return slices.Contains(c.Finalizers,
 // released reports whether the content shows that no owner needs it. That the owner is missing shows nothing: it may
 // have gone with its CRD, or live in another cluster.
 func (n names) released(c *content) bool {
-	unbound := c.imported() && c.owner.UID == ""
+	unbound := c.preProvisioned() && c.owner.UID == ""
 	return unbound || c.has(n.beingDeleted())
 }
 

@@ -181,32 +181,39 @@ func (r *reconciler) reconcile(ctx context.Context, name string) error {
 		r.records.Forget(name)
 		return nil
 	}
+
+	// Without the finalizer, the content is finalized already, or no call was made for it.
 	if c.DeletionTimestamp != nil && !r.protected(c) {
 		return nil
 	}
+
 	if cl, _ := r.classOf(c); cl != nil && cl.Driver != c.driver {
 		r.warnOnce(c, r.checkFailed, fmt.Sprintf("The content is left alone: %sClass %s is for driver %s, not for %s. Name another class in the content.", r.owner, c.class, cl.Driver, c.driver))
 		return controlloop.After(r.cfg.RetryIntervalMax, nil)
 	}
+
+	// A reply is left if the write of the status has failed. It is recorded first, because a deletion needs the handle.
 	if !c.recorded {
 		if reply := r.records.Of(name, c.UID).reply; reply != nil {
 			return r.commit(ctx, c, *reply)
 		}
 	}
+
 	if c.DeletionTimestamp != nil {
 		return r.reconcileDeleted(ctx, c)
 	}
 	return r.makeReady(ctx, c)
 }
 
+// makeReady creates or polls a content's snapshot until it is ready to use.
 func (r *reconciler) makeReady(ctx context.Context, c *content) error {
 	switch {
 	case c.ready:
 		return r.clearRequest(ctx, c)
-	case c.own():
+	case c.createsSnapshot():
 		return r.create(ctx, c)
 	case c.id != "":
 		return r.poll(ctx, c)
 	}
-	return nil
+	return nil // a member of a group waits for snapshot-controller to write its handle
 }

@@ -17,12 +17,13 @@ var errFenced = errors.New("a fence of its volume has interrupted the call, whic
 
 // uncertain reports whether the driver may still be at work on a call that creates the content's snapshot.
 func (r *reconciler) uncertain(c *content) bool {
-	return c.has(r.beingCreated()) && c.own() && !c.ready
+	return c.has(r.beingCreated()) && c.createsSnapshot() && !c.ready
 }
 
 // create makes the call that creates a snapshot. The same call polls it: only then do some drivers go on with an
 // upload, or report that it has failed.
 func (r *reconciler) create(ctx context.Context, c *content) error {
+	// The first call begins a snapshot. A later one repeats an uncertain call, or polls.
 	first := !c.recorded && !r.uncertain(c)
 	if first {
 		// Without the finalizer, a deletion during the call would leak the snapshot.
@@ -35,6 +36,7 @@ func (r *reconciler) create(ctx context.Context, c *content) error {
 			}
 		}
 	}
+
 	req, err := r.requestOf(c)
 	if err != nil {
 		return r.fail(ctx, c, err)
@@ -43,12 +45,15 @@ func (r *reconciler) create(ctx context.Context, c *content) error {
 	if err != nil {
 		return r.fail(ctx, c, err)
 	}
+
 	call, end, err := r.begin(ctx, c)
 	if err != nil {
 		return err
 	}
 	defer end()
-	// Either fails for a stale content, whose snapshot may have been deleted since.
+
+	// The cached content may be stale, and its snapshot deleted since. The call would then create it again. Both the
+	// write and the read fail for such a content.
 	if first {
 		c, err = r.recordRequest(ctx, c, req)
 	} else {
@@ -60,6 +65,7 @@ func (r *reconciler) create(ctx context.Context, c *content) error {
 	if !c.recorded {
 		r.noteSent(c, req, first)
 	}
+
 	s, err := r.callCreate(call, c, req, secrets)
 	switch {
 	case err == nil:
@@ -76,11 +82,12 @@ func (r *reconciler) postpone(c *content, why error) error {
 	return controlloop.After(recheck, nil)
 }
 
-// noteSent remembers a request, and reports what the one before may have left.
+// noteSent remembers the request of a call. It warns if the previous call had other parameters, because that one may
+// have created a second snapshot.
 func (r *reconciler) noteSent(c *content, req request, first bool) {
 	p := r.records.Of(c.Name, c.UID)
 	if p.sent.Name == "" {
-		p.inherited = !first
+		p.inherited = !first // this process has sent nothing, so any earlier call was another's
 	} else if !maps.Equal(p.sent.Parameters, req.Parameters) {
 		r.warn(c, r.creationFailed, fmt.Sprintf("The parameters have changed, and a call with the old ones may have left a snapshot named %s. "+
 			"Once the content is ready, delete any such snapshot on the storage, except the one in the content's status.", p.sent.Name))
@@ -94,10 +101,12 @@ func (r *reconciler) recordFailedCall(ctx context.Context, c *content, req reque
 	if err != nil {
 		return err
 	}
+
 	if csirequest.IsFinalAnswer(cause) {
 		return r.clearRequest(ctx, c)
 	}
-	// A wrong parameter may be why the driver never answers.
+
+	// A wrong parameter may be why the driver never answers, so the next call gets the class's current ones.
 	if current, err := r.newRequest(c); err == nil {
 		req.Parameters = current.Parameters
 	}

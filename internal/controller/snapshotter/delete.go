@@ -21,11 +21,13 @@ import (
 func (r *reconciler) reconcileDeleted(ctx context.Context, c *content) error {
 	switch {
 	case r.released(c):
+		// A call may have created a snapshot that the status does not name. Only its repetition yields the ID to delete.
 		if c.has(r.beingCreated()) && !c.retain {
 			return r.makeReady(ctx, c)
 		}
 		return r.finalize(ctx, c)
 	case c.retain:
+		// The snapshot stays in any case, so here it is enough that the owner is missing.
 		owner, err := r.readOwner(ctx, r.names, c)
 		if err != nil {
 			return r.failDelete(ctx, c, err)
@@ -39,6 +41,8 @@ func (r *reconciler) reconcileDeleted(ctx context.Context, c *content) error {
 			"To delete it, delete the %[2]s; if that has gone, and no other cluster uses the snapshot, set the annotation %[3]s=yes.",
 			cmp.Or(c.id, "of the content"), r.owner, r.beingDeleted()))
 	}
+
+	// The content stays, and its owner may still wait for the snapshot.
 	if err := r.makeReady(ctx, c); err != nil {
 		return err
 	}
@@ -59,57 +63,78 @@ func (r *reconciler) readOwner(ctx context.Context, n names, c *content) (*unstr
 // finalize deletes the snapshot of a deleted content, unless it must stay, and removes the finalizer.
 func (r *reconciler) finalize(ctx context.Context, c *content) (err error) {
 	others := slices.DeleteFunc(slices.Clone(c.Finalizers), func(f string) bool { return f == r.finalizer() })
-	switch {
-	case c.retain:
-	case c.inGroup || !c.recorded:
+	if c.retain {
+		return r.setFinalizers(ctx, c, others)
+	}
+
+	// A member is deleted only with its group. Without a handle in the status, the driver has never confirmed that the
+	// snapshot is this content's.
+	if c.inGroup || !c.recorded {
 		r.reportLeft(c)
-	default:
-		if err := r.deleteSnapshot(ctx, c); err != nil {
+		return r.setFinalizers(ctx, c, others)
+	}
+
+	if err := r.deleteSnapshot(ctx, c); err != nil {
+		return err
+	}
+
+	// Another finalizer keeps the content, which must not look usable without its snapshot.
+	if len(others) > 0 && c.ready {
+		c, err = r.patch(ctx, c, nil, fields{"readyToUse": false})
+		if err != nil {
 			return err
 		}
-		if len(others) > 0 && c.ready { // the content outlives its snapshot
-			if c, err = r.patch(ctx, c, nil, fields{"readyToUse": false}); err != nil {
-				return err
-			}
-		}
 	}
-	if _, err := r.patch(ctx, c, fields{"finalizers": others}, nil); err != nil && !apierrors.IsNotFound(err) {
+	return r.setFinalizers(ctx, c, others)
+}
+
+// setFinalizers replaces the finalizers of a content, unless that is gone.
+func (r *reconciler) setFinalizers(ctx context.Context, c *content, finalizers []string) error {
+	if _, err := r.patch(ctx, c, fields{"finalizers": finalizers}, nil); err != nil && !apierrors.IsNotFound(err) {
 		return err
 	}
 	return nil
 }
 
-// deleteSnapshot returns nil once the content may go.
+// deleteSnapshot has the driver delete a snapshot, once nothing else needs it. It returns nil only if the driver has.
 func (r *reconciler) deleteSnapshot(ctx context.Context, c *content) error {
 	p := r.records.Of(c.Name, c.UID)
+
 	// Until its deadline, the call of a former leader may create the snapshot again.
 	if left := r.cfg.Timeout - time.Since(r.started); p.inherited && left > 0 {
 		return controlloop.After(left, nil)
 	}
+
 	if r.cfg.Restores(c.id) || slices.ContainsFunc(c.members, r.cfg.Restores) {
-		if p.restoreChecks++; p.restoreChecks == 2 { // the first may precede the loading of the provisioner's journal
+		// Only the second check warns. The first may have come before the provisioner had loaded its journal.
+		p.restoreChecks++
+		if p.restoreChecks == 2 {
 			r.warn(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted yet: a volume is being created from it.", c.id))
 		}
 		return controlloop.After(recheck, nil)
 	}
+
 	secrets, err := r.readSecret(ctx, r.secretOf(c))
 	if err != nil {
 		return r.failDelete(ctx, c, err)
 	}
-	keeper, err := r.keeper(ctx, c)
+
+	neededBy, err := r.findContentNeeding(ctx, c)
 	if err != nil {
 		return r.failDelete(ctx, c, err)
 	}
-	if keeper != "" {
+	if neededBy != "" {
 		r.warnOnce(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted yet: content %s refers to it too. Deleting that content deletes the snapshot, whatever its policy. "+
-			"To keep the snapshot, set deletionPolicy to Retain on content %s.", c.id, keeper, c.Name))
-		// Nothing wakes a group, and each of its checks lists all contents.
+			"To keep the snapshot, set deletionPolicy to Retain on content %s.", c.id, neededBy, c.Name))
+		// No event wakes a group, so it is polled. The interval grows, because each check lists all contents.
 		return controlloop.After(min(max(time.Since(c.DeletionTimestamp.Time), minPoll), r.cfg.RetryIntervalMax), nil)
 	}
+
 	// The policy may have been changed to Retain a moment ago.
 	if err := r.confirm(ctx, c); err != nil {
 		return err
 	}
+
 	call, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
 	if err := r.kind.delete(call, c, secrets); err != nil {
@@ -120,8 +145,8 @@ func (r *reconciler) deleteSnapshot(ctx context.Context, c *content) error {
 	return nil
 }
 
-// keeper returns the name of another content for which the snapshot must stay, or "".
-func (r *reconciler) keeper(ctx context.Context, c *content) (string, error) {
+// findContentNeeding returns the name of another content for which the snapshot must stay, or "".
+func (r *reconciler) findContentNeeding(ctx context.Context, c *content) (string, error) {
 	for _, other := range r.contentsOf(c.id) {
 		if other.UID != c.UID && r.needsSnapshot(other) {
 			return other.Name, nil
@@ -130,17 +155,21 @@ func (r *reconciler) keeper(ctx context.Context, c *content) (string, error) {
 	if len(c.members) == 0 {
 		return "", nil
 	}
-	return r.memberKeeper(ctx, c)
+	return r.findContentNeedingMember(ctx, c)
 }
 
 // reportLeft names what a content with policy Delete may leave on the storage.
 func (r *reconciler) reportLeft(c *content) {
+	// The deletion of a dynamic group takes its members along, so nothing is left.
+	if c.inGroup && !c.preProvisioned() {
+		return
+	}
+
 	switch {
-	case c.imported() && c.inGroup:
-		r.warn(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted: the driver reports it as a member of a group snapshot. Delete the group instead.", c.id))
-	case c.imported():
-		r.warn(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted: the content was deleted before the driver confirmed the snapshot. To delete it, import it again.", c.id))
 	case c.inGroup:
+		r.warn(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted: the driver reports it as a member of a group snapshot. Delete the group instead.", c.id))
+	case c.preProvisioned():
+		r.warn(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted: the content was deleted before the driver confirmed the snapshot. To delete it, import it again.", c.id))
 	case c.failure != "" || r.records.Of(c.Name, c.UID).sent.Name != "":
 		r.reportUnnamed(c)
 	}

@@ -31,22 +31,28 @@ func (c *Controller) RunGroups(ctx context.Context, stop <-chan struct{}, versio
 	})
 }
 
-// memberKeeper returns the name of a content that needs one of a group's snapshots, or "". It lists
-// the contents, whose cache belongs to a Run that may be switched off.
-func (r *reconciler) memberKeeper(ctx context.Context, c *content) (name string, err error) {
+// findContentNeedingMember returns the name of a VolumeSnapshotContent that still needs one of a group's snapshots, or
+// "". Deleting the group would delete that snapshot too.
+func (r *reconciler) findContentNeedingMember(ctx context.Context, group *content) (name string, err error) {
+	// The cache of VolumeSnapshotContents belongs to Run, which may be switched off.
 	contents := pager.New(func(ctx context.Context, page metav1.ListOptions) (runtime.Object, error) {
 		ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 		defer cancel()
 		return r.cfg.Dynamic.Resource(snapshotv1.SchemeGroupVersion.WithResource("volumesnapshotcontents")).List(ctx, page)
 	})
+
 	err = contents.EachListItem(ctx, metav1.ListOptions{}, func(obj runtime.Object) error {
-		m, err := single{}.parse(obj.(*unstructured.Unstructured))
-		if err != nil || m.driver != c.driver || !slices.Contains(c.members, m.id) {
+		c, err := single{}.parse(obj.(*unstructured.Unstructured))
+		if err != nil {
 			return err
 		}
-		keeps, err := r.keepsGroup(ctx, c, m)
-		if keeps {
-			name = m.Name
+		if c.driver != group.driver || !slices.Contains(group.members, c.id) {
+			return nil
+		}
+
+		needed, err := r.isMemberNeeded(ctx, group, c)
+		if needed {
+			name = c.Name
 		}
 		return err
 	})
@@ -56,21 +62,40 @@ func (r *reconciler) memberKeeper(ctx context.Context, c *content) (name string,
 	return name, nil
 }
 
-// keepsGroup reports whether the content of a member needs it beyond the deletion of the group. snapshot-controller
-// releases the group's own contents only after the group has gone, so the group cannot wait for that.
-func (r *reconciler) keepsGroup(ctx context.Context, group, m *content) (bool, error) {
-	n := singleNames(r.cfg)
-	switch {
-	case m.retain:
-		return true, nil
-	case !m.imported() || !n.needsSnapshot(m):
-		return false, nil
-	case !group.imported():
+// isMemberNeeded reports whether member, a VolumeSnapshotContent for one of a group's snapshots, needs that snapshot
+// after the group has been deleted.
+//
+// Each snapshot has a content that belongs to the group, and a user may have created further ones. snapshot-controller
+// releases those that belong to the group only after the group has gone, so waiting for them would never end.
+func (r *reconciler) isMemberNeeded(ctx context.Context, group, member *content) (bool, error) {
+	if member.retain {
 		return true, nil
 	}
-	// The own members of an imported group are imported too, and their VolumeSnapshots are deleted with it.
-	owner, err := r.readOwner(ctx, n, m)
-	return owner == nil || owner.GetUID() != m.owner.UID || owner.GetDeletionTimestamp() == nil, err
+
+	// snapshot-controller has created this content for the group.
+	if !member.preProvisioned() {
+		return false, nil
+	}
+
+	// The content itself asks for the deletion of the snapshot.
+	memberNames := singleNames(r.cfg)
+	if !memberNames.needsSnapshot(member) {
+		return false, nil
+	}
+
+	// No pre-provisioned content belongs to a dynamic group. A user has created this one to use the snapshot separately.
+	if !group.preProvisioned() {
+		return true, nil
+	}
+
+	// In a pre-provisioned group all contents are pre-provisioned, so only their VolumeSnapshots tell them apart: those
+	// that belong to the group are being deleted with it. A missing or replaced VolumeSnapshot proves nothing.
+	owner, err := r.readOwner(ctx, memberNames, member)
+	if err != nil {
+		return false, err
+	}
+	deletedWithGroup := owner != nil && owner.GetUID() == member.owner.UID && owner.GetDeletionTimestamp() != nil
+	return !deletedWithGroup, nil
 }
 
 // group is the kind of a VolumeGroupSnapshotContent.
@@ -81,32 +106,46 @@ func (group) parse(u *unstructured.Unstructured) (*content, error) {
 	if err != nil {
 		return nil, err
 	}
-	spec, st := obj.Spec, ptr.Deref(obj.Status, groupv1.VolumeGroupSnapshotContentStatus{})
-	imported := ptr.Deref(spec.Source.GroupSnapshotHandles, groupv1.GroupSnapshotHandles{})
+
+	spec := obj.Spec
+	st := ptr.Deref(obj.Status, groupv1.VolumeGroupSnapshotContentStatus{})
+	existing := ptr.Deref(spec.Source.GroupSnapshotHandles, groupv1.GroupSnapshotHandles{})
 	c := &content{
-		TypeMeta: obj.TypeMeta, ObjectMeta: obj.ObjectMeta, driver: spec.Driver, class: ptr.Deref(spec.VolumeGroupSnapshotClassName, ""),
-		owner: spec.VolumeGroupSnapshotRef, retain: spec.DeletionPolicy != snapshotv1.VolumeSnapshotContentDelete,
-		id:       cmp.Or(ptr.Deref(st.VolumeGroupSnapshotHandle, ""), imported.VolumeGroupSnapshotHandle),
-		recorded: ptr.Deref(st.VolumeGroupSnapshotHandle, "") != "", ready: ptr.Deref(st.ReadyToUse, false), failure: messageOf(st.Error),
-		created: ptr.Deref(st.CreationTime, metav1.Time{}).Time,
+		TypeMeta:   obj.TypeMeta,
+		ObjectMeta: obj.ObjectMeta,
+		driver:     spec.Driver,
+		class:      ptr.Deref(spec.VolumeGroupSnapshotClassName, ""),
+		owner:      spec.VolumeGroupSnapshotRef,
+		retain:     spec.DeletionPolicy != snapshotv1.VolumeSnapshotContentDelete,
+		id:         cmp.Or(ptr.Deref(st.VolumeGroupSnapshotHandle, ""), existing.VolumeGroupSnapshotHandle),
+		recorded:   ptr.Deref(st.VolumeGroupSnapshotHandle, "") != "",
+		ready:      ptr.Deref(st.ReadyToUse, false),
+		failure:    messageOf(st.Error),
+		created:    ptr.Deref(st.CreationTime, metav1.Time{}).Time,
 	}
 	for _, handle := range spec.Source.VolumeHandles {
 		c.volumes = append(c.volumes, volume.Handle(handle))
 	}
+
+	// The status lists the members of a dynamic group, and the spec those of a pre-provisioned one.
 	for _, member := range st.VolumeSnapshotInfoList {
 		c.members = append(c.members, member.SnapshotHandle)
 	}
 	if c.members == nil {
-		c.members = imported.VolumeSnapshotHandles
+		c.members = existing.VolumeSnapshotHandles
 	}
 	return c, nil
 }
 
 func (group) status(c *content, s snapshot) fields {
 	st := fields{"volumeGroupSnapshotHandle": s.id, "creationTime": metav1.NewTime(s.created)}
-	if c.imported() || len(c.members) > 0 {
-		return st // snapshot-controller creates an object for each member, and these have theirs
+
+	// snapshot-controller creates a VolumeSnapshot and a content for each member in the status. So the list is written
+	// only once, and never for a pre-provisioned group, whose members have their objects already.
+	if c.preProvisioned() || len(c.members) > 0 {
+		return st
 	}
+
 	var members []groupv1.VolumeSnapshotInfo
 	for _, m := range s.members {
 		member := groupv1.VolumeSnapshotInfo{

@@ -27,25 +27,33 @@ func (r *reconciler) poll(ctx context.Context, c *content) error {
 
 // commit writes what is new in a reply to the status, and only then removes the request.
 func (r *reconciler) commit(ctx context.Context, c *content, s snapshot) (err error) {
+	// If the write fails, the next reconcile repeats it from the kept reply, and does not call the driver again.
 	p := r.records.Of(c.Name, c.UID)
 	if !c.recorded {
 		p.reply = &s
 		r.changed(c)
 	}
 	if c.outdatedBy(s) {
-		if c, err = r.recordSnapshot(ctx, c, s); err != nil {
+		c, err = r.recordSnapshot(ctx, c, s)
+		if err != nil {
 			return err
 		}
 	}
 	p.reply = nil
+
+	// deleteSnapshot still has to know of a former leader's call.
 	if c.ready && !p.inherited {
 		r.records.Forget(c.Name)
 	}
-	if c.own() {
-		err = r.clearRequest(ctx, c)
+
+	if c.createsSnapshot() {
+		if err := r.clearRequest(ctx, c); err != nil {
+			return err
+		}
 	}
-	if err != nil || c.ready {
-		return err
+
+	if c.ready {
+		return nil
 	}
 	return controlloop.After(min(max(time.Since(c.CreationTimestamp.Time)/10, minPoll), maxPoll), nil)
 }

@@ -27,7 +27,8 @@ type request struct {
 }
 
 func recordedRequest(c *content) (req request, err error) {
-	if json.Unmarshal([]byte(c.Annotations[annotationRequest]), &req) != nil || req.Version != requestVersion || req.Name == "" {
+	err = json.Unmarshal([]byte(c.Annotations[annotationRequest]), &req)
+	if err != nil || req.Version != requestVersion || req.Name == "" {
 		return req, fmt.Errorf("annotation %s is damaged, or from a newer version: remove it to repeat the call with the current class", annotationRequest)
 	}
 	return req, nil
@@ -54,15 +55,22 @@ func (r *reconciler) newRequest(c *content) (req request, err error) {
 	if c.owner.UID == "" {
 		return req, fmt.Errorf("the content does not have the UID of its %s, after which the snapshot is named: create the %[1]s instead of the content", r.owner)
 	}
+
 	req = request{Version: requestVersion, Name: r.snapshotName(c.owner.UID), Parameters: map[string]string{}}
 	for _, key := range slices.Sorted(maps.Keys(cl.Parameters)) {
-		switch name, reserved := strings.CutPrefix(key, csirequest.ParameterPrefix); {
-		case !reserved:
+		name, reserved := strings.CutPrefix(key, csirequest.ParameterPrefix)
+		if !reserved {
 			req.Parameters[key] = cl.Parameters[key]
-		case !slices.Contains(secretParameters, strings.TrimSuffix(strings.TrimSuffix(name, "-name"), "-namespace")):
+			continue
+		}
+
+		// A reserved parameter names a secret, and is not sent to the driver.
+		secret := strings.TrimSuffix(strings.TrimSuffix(name, "-name"), "-namespace")
+		if !slices.Contains(secretParameters, secret) {
 			return req, fmt.Errorf("%sClass %s has the unknown parameter %q, whose prefix is reserved: remove it", r.owner, cl.Name, key)
 		}
 	}
+
 	if r.cfg.ExtraCreateMetadata {
 		prefix := csirequest.ParameterPrefix + r.word()
 		maps.Copy(req.Parameters, map[string]string{prefix + "/name": c.owner.Name, prefix + "/namespace": c.owner.Namespace, prefix + "content/name": c.Name})
@@ -94,9 +102,13 @@ func (r *reconciler) pollSecrets(ctx context.Context, c *content) (map[string]st
 		return nil, nil
 	}
 	cl, err := r.classOf(c)
-	prefix := csirequest.ParameterPrefix + r.getSecret
-	if err != nil || cl.Parameters[prefix+"-name"]+cl.Parameters[prefix+"-namespace"] == "" {
+	if err != nil {
 		return nil, err
+	}
+
+	prefix := csirequest.ParameterPrefix + r.getSecret
+	if cl.Parameters[prefix+"-name"] == "" && cl.Parameters[prefix+"-namespace"] == "" {
+		return nil, nil
 	}
 	tokens := map[string]string{r.word() + "content.name": c.Name}
 	ref, problem := csirequest.ResolveSecret(

@@ -44,14 +44,23 @@ func (single) parse(u *unstructured.Unstructured) (*content, error) {
 	if err != nil {
 		return nil, err
 	}
-	spec, st := obj.Spec, ptr.Deref(obj.Status, snapshotv1.VolumeSnapshotContentStatus{})
+
+	spec := obj.Spec
+	st := ptr.Deref(obj.Status, snapshotv1.VolumeSnapshotContentStatus{})
 	c := &content{
-		TypeMeta: obj.TypeMeta, ObjectMeta: obj.ObjectMeta, driver: spec.Driver, class: ptr.Deref(spec.VolumeSnapshotClassName, ""),
-		owner: spec.VolumeSnapshotRef, retain: spec.DeletionPolicy != snapshotv1.VolumeSnapshotContentDelete,
-		id:       cmp.Or(ptr.Deref(st.SnapshotHandle, ""), ptr.Deref(spec.Source.SnapshotHandle, "")),
-		recorded: ptr.Deref(st.SnapshotHandle, "") != "", ready: ptr.Deref(st.ReadyToUse, false), failure: messageOf(st.Error),
-		size: ptr.Deref(st.RestoreSize, 0),
+		TypeMeta:   obj.TypeMeta,
+		ObjectMeta: obj.ObjectMeta,
+		driver:     spec.Driver,
+		class:      ptr.Deref(spec.VolumeSnapshotClassName, ""),
+		owner:      spec.VolumeSnapshotRef,
+		retain:     spec.DeletionPolicy != snapshotv1.VolumeSnapshotContentDelete,
+		id:         cmp.Or(ptr.Deref(st.SnapshotHandle, ""), ptr.Deref(spec.Source.SnapshotHandle, "")),
+		recorded:   ptr.Deref(st.SnapshotHandle, "") != "",
+		ready:      ptr.Deref(st.ReadyToUse, false),
+		failure:    messageOf(st.Error),
+		size:       ptr.Deref(st.RestoreSize, 0),
 	}
+
 	c.inGroup = ptr.Deref(st.VolumeGroupSnapshotHandle, "") != ""
 	if spec.Source.VolumeHandle != nil {
 		c.volumes = []volume.Handle{volume.Handle(*spec.Source.VolumeHandle)}
@@ -76,7 +85,7 @@ func (single) status(c *content, s snapshot) fields {
 	if s.size > 0 {
 		st["restoreSize"] = s.size
 	}
-	if s.groupID != "" && !c.own() { // a snapshot that was created alone is deleted alone
+	if s.groupID != "" && !c.createsSnapshot() { // a snapshot that was created alone is deleted alone
 		st["volumeGroupSnapshotHandle"] = s.groupID
 	}
 	return st

@@ -23,12 +23,16 @@ type fields map[string]any
 
 // patch writes metadata, or else the status, of exactly the content's version.
 func (r *reconciler) patch(ctx context.Context, c *content, metadata, status fields) (*content, error) {
-	body, subresources := fields{"metadata": metadata}, []string(nil)
+	body := fields{}
+	var subresources []string
 	if metadata == nil {
 		metadata = fields{}
-		body, subresources = fields{"metadata": metadata, "status": status}, []string{"status"}
+		body["status"] = status
+		subresources = []string{"status"}
 	}
 	metadata["resourceVersion"] = c.ResourceVersion
+	body["metadata"] = metadata
+
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
 	u, err := kube.MergePatch(ctx, r.cfg.Dynamic.Resource(r.resource("contents")), c.Name, body, subresources...)
@@ -58,9 +62,13 @@ func (r *reconciler) confirm(ctx context.Context, c *content) error {
 
 // recordSnapshot writes what the driver has reported. The handle, the time and the size never change.
 func (r *reconciler) recordSnapshot(ctx context.Context, c *content, s snapshot) (*content, error) {
-	s.id, s.created, s.size = cmp.Or(c.id, s.id), cmp.Or(c.created, s.created, time.Now()), cmp.Or(c.size, s.size)
+	s.id = cmp.Or(c.id, s.id)
+	s.created = cmp.Or(c.created, s.created, time.Now())
+	s.size = cmp.Or(c.size, s.size)
+
 	status := r.kind.status(c, s)
-	status["readyToUse"], status["error"] = s.ready, nil
+	status["readyToUse"] = s.ready
+	status["error"] = nil
 	return r.patch(ctx, c, nil, status)
 }
 
@@ -69,15 +77,19 @@ func (r *reconciler) recordFailure(ctx context.Context, c *content, cause error)
 	if ctx.Err() != nil || errors.Is(cause, kube.ErrNotLeader) {
 		return c, nil //nolint:nilerr // the end of this leader is no failure of the snapshot
 	}
-	reason, message := r.creationFailed, "Failed to create the snapshot: "+cause.Error()
+
+	message := "Failed to create the snapshot: " + cause.Error()
 	if c.id != "" {
 		message = "Failed to check the snapshot: " + cause.Error()
 	}
+	message = text.Truncate(message, maxMessage)
+	if message == c.failure {
+		return c, nil
+	}
+
+	reason := r.creationFailed
 	if c.id != "" || c.failure != "" {
 		reason = r.checkFailed
-	}
-	if message = text.Truncate(message, maxMessage); message == c.failure {
-		return c, nil
 	}
 	r.warn(c, reason, message)
 	return r.patch(ctx, c, nil, fields{"readyToUse": false, "error": fields{"time": metav1.Now(), "message": message}})
