@@ -43,7 +43,9 @@ func New(cfg Config) (*Controller, error) {
 	if err != nil {
 		return nil, err
 	}
-	core, overlay := cfg.Informers.Core().V1(), cache.MutationCacheOptions{MaxCacheSize: writesKept}
+
+	core := cfg.Informers.Core().V1()
+	overlay := cache.MutationCacheOptions{MaxCacheSize: writesKept}
 	c := &Controller{cfg: cfg, claimInformer: core.PersistentVolumeClaims().Informer(), volumeInformer: core.PersistentVolumes().Informer()}
 	c.claims = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Background(), c.claimInformer.GetStore(), overlay)
 	c.volumes = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Background(), c.volumeInformer.GetStore(), overlay)
@@ -88,7 +90,8 @@ func (c *Controller) newLoop(name string, requestChanged func(before, after *v1.
 // mayBeRepaired reports whether the spec or a secret's name has changed, apart from what this controller writes.
 func mayBeRepaired(before, after *v1.PersistentVolume) bool {
 	spec := before.Spec
-	spec.Capacity, spec.VolumeAttributesClassName = after.Spec.Capacity, after.Spec.VolumeAttributesClassName
+	spec.Capacity = after.Spec.Capacity
+	spec.VolumeAttributesClassName = after.Spec.VolumeAttributesClassName
 	return !equality.Semantic.DeepEqual(spec, after.Spec) || modifySecret(before) != modifySecret(after)
 }
 

@@ -14,34 +14,59 @@ func resizeStatus(claim *v1.PersistentVolumeClaim) v1.ClaimResourceStatus {
 	return claim.Status.AllocatedResourceStatuses[v1.ResourceStorage]
 }
 
-// nextSize returns the size to ask for, or false if it is not the controller's turn. ended means that the call that
-// the status records is known not to be running.
+// nextSize returns the size to ask the driver for, or false if the claim needs no expansion or waits for the kubelet.
+// ended means that the call that the status records is known not to be running.
 func nextSize(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, ended, nodeOnly bool) (resource.Quantity, bool) {
-	request, capacity, pvSize := *claim.Spec.Resources.Requests.Storage(), *claim.Status.Capacity.Storage(), *pv.Spec.Capacity.Storage()
-	allocated := *claim.Status.AllocatedResources.Storage()
+	request := *claim.Spec.Resources.Requests.Storage()
+	capacity := *claim.Status.Capacity.Storage()
 	if request.Cmp(capacity) <= 0 {
 		return request, false
 	}
-	// A kubelet without recovery finishes an expansion, but leaves its status behind.
-	unfinished, lowered := allocated.Cmp(capacity) > 0, allocated.Cmp(request) > 0
-	switch step := resizeStatus(claim); {
-	case step == v1.PersistentVolumeClaimControllerResizeInProgress && unfinished && !ended:
+
+	// allocated is the size of the last expansion that has begun. The step alone does not show whether that is
+	// unfinished: a kubelet without RecoverVolumeExpansionFailure finishes an expansion, but leaves its step behind.
+	allocated := *claim.Status.AllocatedResources.Storage()
+	unfinished := allocated.Cmp(capacity) > 0
+	step := resizeStatus(claim)
+
+	// The call may still take effect. With a lower size in the status, the volume would then outgrow its quota.
+	if step == v1.PersistentVolumeClaimControllerResizeInProgress && unfinished && !ended {
 		return allocated, true
-	case step == v1.PersistentVolumeClaimNodeResizePending && unfinished, step == v1.PersistentVolumeClaimNodeResizeInProgress && unfinished:
+	}
+
+	// The kubelet finishes this expansion before another begins. The driver is needed only if the PersistentVolume lags.
+	pvSize := *pv.Spec.Capacity.Storage()
+	awaitsKubelet := step == v1.PersistentVolumeClaimNodeResizePending || step == v1.PersistentVolumeClaimNodeResizeInProgress
+	if awaitsKubelet && unfinished {
 		return allocated, pvSize.Cmp(allocated) < 0
-	case !nodeOnly && unfinished && step == v1.PersistentVolumeClaimNodeResizeInfeasible, !nodeOnly && lowered && pvSize.Cmp(allocated) >= 0:
-		return allocated, true // the volume has grown, and cannot shrink
-	case step == "" && pvSize.Cmp(request) >= 0 && findCondition(claim, v1.PersistentVolumeClaimFileSystemResizePending) != nil:
-		return request, false // the API server of Kubernetes 1.31 drops the step
+	}
+
+	// The driver has already grown the volume, which cannot shrink. With nodeOnly it has not, so the size may change.
+	refusedByNode := step == v1.PersistentVolumeClaimNodeResizeInfeasible && unfinished
+	loweredTooLate := allocated.Cmp(request) > 0 && pvSize.Cmp(allocated) >= 0
+	hasGrown := refusedByNode || loweredTooLate
+	if hasGrown && !nodeOnly {
+		return allocated, true
+	}
+
+	// The API server of Kubernetes 1.31 drops the step. Then only the condition shows that the claim waits for the kubelet.
+	if step == "" && pvSize.Cmp(request) >= 0 && findCondition(claim, v1.PersistentVolumeClaimFileSystemResizePending) != nil {
+		return request, false
 	}
 	return request, true
 }
 
 // nextClass returns the VolumeAttributesClass to apply, or "". ended is as for nextSize.
 func nextClass(claim *v1.PersistentVolumeClaim, ended bool) string {
-	wanted, recorded := ptr.Deref(claim.Spec.VolumeAttributesClassName, ""), claim.Status.ModifyVolumeStatus
+	wanted := ptr.Deref(claim.Spec.VolumeAttributesClassName, "")
+	recorded := claim.Status.ModifyVolumeStatus
+
 	switch {
-	case modifying(claim) && !ended, modifying(claim) && wanted == "":
+	case modifying(claim) && !ended:
+		// The call may still take effect, and would then undo a call with another class.
+		return recorded.TargetVolumeAttributesClassName
+	case modifying(claim) && wanted == "":
+		// The volume may be partly modified, and the claim names no class to go back to.
 		return recorded.TargetVolumeAttributesClassName
 	case recorded == nil && wanted == ptr.Deref(claim.Status.CurrentVolumeAttributesClassName, ""):
 		return ""

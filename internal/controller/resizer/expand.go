@@ -66,9 +66,10 @@ func (x *expansion) idle(claim *v1.PersistentVolumeClaim) bool {
 // RunExpansion expands volumes until stop is closed or ctx ends. Only ctx cancels the calls in flight. With nodeOnly
 // the driver is not called, and the kubelet does all the work. Only the leader may run it, once at a time.
 func (c *Controller) RunExpansion(ctx context.Context, stop <-chan struct{}, nodeOnly bool) error {
-	e := &expander{Controller: c, nodeOnly: nodeOnly, loop: c.newLoop("-pvc", func(before, after *v1.PersistentVolumeClaim) bool {
+	sizeChanged := func(before, after *v1.PersistentVolumeClaim) bool {
 		return !before.Spec.Resources.Requests.Storage().Equal(*after.Spec.Resources.Requests.Storage())
-	})}
+	}
+	e := &expander{Controller: c, nodeOnly: nodeOnly, loop: c.newLoop("-pvc", sizeChanged)}
 	if c.podInformer != nil {
 		e.loop.Watch(c.podInformer, cache.ResourceEventHandlerFuncs{}) // only to wait for the cache
 	}
@@ -78,7 +79,10 @@ func (c *Controller) RunExpansion(ctx context.Context, stop <-chan struct{}, nod
 
 // reconcile gives a claim's volume the size that the claim asks for.
 func (e *expander) reconcile(ctx context.Context, key string) error {
-	defer e.takeReservation(key)()
+	// The previous reservation lasts until awaitTurn has made the next, so that no publish gets in between.
+	cancelPrevious := e.takeReservation(key)
+	defer cancelPrevious()
+
 	b := e.bindingOf(key)
 	if b == nil {
 		e.records.Forget(key)
@@ -87,12 +91,14 @@ func (e *expander) reconcile(ctx context.Context, key string) error {
 	if err := e.clearPreResize(ctx, b); err != nil {
 		return err
 	}
+
 	x := e.records.Of(key, b.claim.UID)
 	size, due := nextSize(b.claim, b.pv, x.idle(b.claim), e.nodeOnly)
 	if !due {
 		e.records.Forget(key)
 		return e.clearResizing(ctx, b)
 	}
+
 	if err := e.awaitNodeRetry(ctx, b, x, size); err != nil {
 		return err
 	}
@@ -126,6 +132,8 @@ func (e *expander) expand(ctx context.Context, b *binding, x *expansion, size re
 	if err != nil {
 		return e.fail(ctx, b, size, err)
 	}
+
+	// The status gets the size before the driver does, so that the next leader repeats the same call.
 	idle := x.idle(b.claim)
 	if err := e.recordIntent(ctx, b, func(claim *v1.PersistentVolumeClaim) {
 		if !claim.Status.AllocatedResources.Storage().Equal(size) {
@@ -139,6 +147,8 @@ func (e *expander) expand(ctx context.Context, b *binding, x *expansion, size re
 		return err
 	}
 	x.ended = idle
+
+	// An earlier reconcile may have left a sufficient reply, which it failed to record.
 	if x.reply.GetCapacityBytes() < size.Value() {
 		if err := e.call(ctx, b, x, req); err != nil {
 			if x.offline && e.inUse(b) {
@@ -147,6 +157,8 @@ func (e *expander) expand(ctx context.Context, b *binding, x *expansion, size re
 			return e.fail(ctx, b, size, err)
 		}
 	}
+
+	// Any growth is recorded, even if it is less than the request.
 	grown := x.reply.GetCapacityBytes()
 	if grown > b.claim.Status.Capacity.Storage().Value() {
 		if err := e.commit(ctx, b, *resource.NewQuantity(grown, resource.BinarySI), x.reply.GetNodeExpansionRequired()); err != nil {
@@ -154,6 +166,7 @@ func (e *expander) expand(ctx context.Context, b *binding, x *expansion, size re
 		}
 	}
 	*x = expansion{ended: true}
+
 	if grown < size.Value() {
 		return e.fail(ctx, b, size, fmt.Errorf("the driver reported success, but a size of only %d bytes", grown))
 	}
@@ -166,7 +179,9 @@ func (e *expander) request(ctx context.Context, b *binding, size resource.Quanti
 	if e.nodeOnly {
 		return req, nil
 	}
-	if req.VolumeCapability, err = csirequest.CapabilityOf(b.csi, "", e.cfg.Capabilities().SingleNodeMultiWriter); err != nil {
+
+	req.VolumeCapability, err = csirequest.CapabilityOf(b.csi, "", e.cfg.Capabilities().SingleNodeMultiWriter)
+	if err != nil {
 		return nil, err
 	}
 	req.Secrets, err = csirequest.ReadSecret(ctx, e.cfg.Client, e.cfg.Timeout, b.csi.Spec.CSI.ControllerExpandSecretRef)
@@ -175,20 +190,25 @@ func (e *expander) request(ctx context.Context, b *binding, size resource.Quanti
 
 // call asks the driver, and notes the answer in x.
 func (e *expander) call(ctx context.Context, b *binding, x *expansion, req *csi.ControllerExpandVolumeRequest) error {
-	size, ended := req.GetCapacityRange().GetRequiredBytes(), x.ended
+	size := req.GetCapacityRange().GetRequiredBytes()
+	endedBefore := x.ended
 	x.ended = false
+
 	ctx, cancel := e.startCall(ctx, b, ReasonResizing, "External resizer is resizing volume "+b.pv.Name)
 	defer cancel()
 	if e.nodeOnly {
 		x.reply = &csi.ControllerExpandVolumeResponse{CapacityBytes: size, NodeExpansionRequired: true}
 		return nil
 	}
+
+	// FailedPrecondition is how a driver says that it cannot expand a volume that is in use.
 	reply, err := e.cfg.Driver.ControllerExpand(ctx, req)
 	x.offline = !e.cfg.IgnoreUse && status.Code(err) == codes.FailedPrecondition
 	if err != nil {
-		x.ended = callEnded(err, ended)
+		x.ended = callEnded(err, endedBefore)
 		return err
 	}
+
 	x.reply = &csi.ControllerExpandVolumeResponse{CapacityBytes: reply.GetCapacityBytes(), NodeExpansionRequired: reply.GetNodeExpansionRequired()}
 	if x.reply.CapacityBytes <= 0 {
 		klog.FromContext(ctx).Info("The driver reported no capacity after an expansion; assuming the requested size", "bytes", size)
@@ -209,17 +229,21 @@ func (e *expander) commit(ctx context.Context, b *binding, size resource.Quantit
 		return err
 	}
 	e.cfg.Expanded(b.pv)
-	// The annotation also stands for the reply that an earlier leader got.
+
+	// Some drivers ask for a node expansion only in their first reply, which an earlier leader may have got.
 	onNode = metav1.HasAnnotation(b.pv.ObjectMeta, annotationPreResize)
 	if err := e.recordResult(ctx, b, func(claim *v1.PersistentVolumeClaim) {
-		switch {
-		case claim.Status.Capacity.Storage().Cmp(size) >= 0: // the kubelet of Kubernetes 1.31 does not wait for its turn
-		case onNode:
+		// The kubelet of Kubernetes 1.31 does not wait for this write, and may have finished the expansion already.
+		if claim.Status.Capacity.Storage().Cmp(size) >= 0 {
+			return
+		}
+
+		if onNode {
 			// Some operators create no pod for a claim that is Resizing, and without a pod the expansion never ends.
 			removeConditions(claim, v1.PersistentVolumeClaimResizing, v1.PersistentVolumeClaimControllerResizeError)
 			setCondition(claim, v1.PersistentVolumeClaimFileSystemResizePending, "", "The volume has grown. The kubelet expands the filesystem once a pod uses the claim.")
 			setStorage(&claim.Status.AllocatedResourceStatuses, v1.PersistentVolumeClaimNodeResizePending)
-		default:
+		} else {
 			removeConditions(claim, resizeConditions...)
 			setStorage(&claim.Status.Capacity, size)
 			delete(claim.Status.AllocatedResourceStatuses, v1.ResourceStorage)
@@ -228,6 +252,7 @@ func (e *expander) commit(ctx context.Context, b *binding, size resource.Quantit
 	}); err != nil {
 		return err
 	}
+
 	if onNode {
 		e.cfg.Recorder.Eventf(b.claim, v1.EventTypeNormal, ReasonFileSystemResizeRequired, "Expanded volume %s to %s. The kubelet still has to expand it on the node.", b.pv.Name, &size)
 	} else {
@@ -241,24 +266,31 @@ func (e *expander) fail(ctx context.Context, b *binding, size resource.Quantity,
 	if ctx.Err() != nil || errors.Is(cause, kube.ErrNotLeader) {
 		return cause
 	}
+
+	// An infeasible size would be refused again, so it is retried slowly, unless the user has changed the request since.
 	code := status.Code(cause)
 	infeasible := code == codes.InvalidArgument || code == codes.OutOfRange || code == codes.NotFound
-	retry, result := "", cause
-	if next, _ := nextSize(b.claim, b.pv, true, e.nodeOnly); infeasible && next.Equal(size) {
+	next, _ := nextSize(b.claim, b.pv, true, e.nodeOnly)
+	var retry string
+	result := cause
+	if infeasible && next.Equal(size) {
 		retry, result = e.retrySlowly(cause)
 	}
+
 	message := fmt.Sprintf("Failed to expand volume %s to %s: %s.%s", b.pv.Name, &size, describe(cause), retry)
 	if code == codes.OutOfRange {
 		message += fmt.Sprintf(" The request can be lowered to any size above %s.", b.claim.Status.Capacity.Storage())
 	}
 	e.cfg.Recorder.Event(b.claim, v1.EventTypeWarning, ReasonResizeFailed, message)
+
 	if !callEnded(cause, false) {
 		return cause // only the driver's final answer is a condition
 	}
-	return cmp.Or(e.recordFailure(ctx, b, cause, func(claim *v1.PersistentVolumeClaim) {
+	writeErr := e.recordFailure(ctx, b, cause, func(claim *v1.PersistentVolumeClaim) {
 		setCondition(claim, v1.PersistentVolumeClaimControllerResizeError, "", message)
 		if infeasible {
 			setStorage(&claim.Status.AllocatedResourceStatuses, v1.PersistentVolumeClaimControllerResizeInfeasible)
 		}
-	}), result)
+	})
+	return cmp.Or(writeErr, result)
 }

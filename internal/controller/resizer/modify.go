@@ -42,9 +42,10 @@ type modification struct {
 func (c *Controller) RunModification(ctx context.Context, stop <-chan struct{}, version string) error {
 	resource := schema.GroupVersionResource{Group: storagev1.GroupName, Version: version, Resource: "volumeattributesclasses"}
 	classes := kube.NewDynamicInformer(c.cfg.Dynamic, resource, "", kube.Decode[storagev1.VolumeAttributesClass])
-	m := &modifier{Controller: c, classes: classes.GetStore(), loop: c.newLoop("-modify", func(before, after *v1.PersistentVolumeClaim) bool {
+	classChanged := func(before, after *v1.PersistentVolumeClaim) bool {
 		return !ptr.Equal(before.Spec.VolumeAttributesClassName, after.Spec.VolumeAttributesClassName)
-	})}
+	}
+	m := &modifier{Controller: c, classes: classes.GetStore(), loop: c.newLoop("-modify", classChanged)}
 	m.loop.Own(classes, kube.OnChange(m.onClass))
 	return m.loop.Run(ctx, stop, m.reconcile)
 }
@@ -75,12 +76,14 @@ func (m *modifier) reconcile(ctx context.Context, key string) error {
 		m.records.Forget(key)
 		return nil
 	}
+
 	x := m.records.Of(key, b.claim.UID)
 	class := nextClass(b.claim, x.ended)
 	if class == "" {
 		m.records.Forget(key)
 		return m.cancel(ctx, b)
 	}
+
 	if m.cfg.Moving(b.handle()) {
 		return m.reportWait(b, &x.wait, v1.EventTypeNormal, ReasonModify, movingMessage)
 	}
@@ -94,12 +97,15 @@ func (m *modifier) reconcile(ctx context.Context, key string) error {
 
 // cancel ends a modification that the user has taken back. Its status stays, because it may have had an effect.
 func (m *modifier) cancel(ctx context.Context, b *binding) error {
-	// A refusal by the driver stays too. Older versions also wrote their own errors, with the step as the reason.
-	failure, recorded := findCondition(b.claim, v1.PersistentVolumeClaimVolumeModifyVolumeError), b.claim.Status.ModifyVolumeStatus
+	// An error of the driver stays too. Older versions also stored their own errors, with the step as the reason, and
+	// those are removed.
+	failure := findCondition(b.claim, v1.PersistentVolumeClaimVolumeModifyVolumeError)
+	recorded := b.claim.Status.ModifyVolumeStatus
 	outdated := failure != nil && recorded != nil && failure.Reason == string(recorded.Status)
 	if !outdated && findCondition(b.claim, v1.PersistentVolumeClaimVolumeModifyingVolume) == nil {
 		return nil
 	}
+
 	if err := m.recordIntent(ctx, b, func(claim *v1.PersistentVolumeClaim) {
 		removeConditions(claim, v1.PersistentVolumeClaimVolumeModifyingVolume)
 		if outdated {
@@ -120,14 +126,18 @@ func (m *modifier) modify(ctx context.Context, b *binding, x *modification, clas
 	case err != nil && ended:
 		return m.fail(ctx, b, class, v1.PersistentVolumeClaimModifyVolumePending, err)
 	case err != nil:
+		// An earlier call may still take effect. Pending would let another class overtake it.
 		return m.fail(ctx, b, class, v1.PersistentVolumeClaimModifyVolumeInProgress, err)
 	}
+
+	// The status gets the class before the driver does, so that the next leader repeats the same call.
 	if err := m.recordIntent(ctx, b, func(claim *v1.PersistentVolumeClaim) {
 		claim.Status.ModifyVolumeStatus = &v1.ModifyVolumeStatus{TargetVolumeAttributesClassName: class, Status: v1.PersistentVolumeClaimModifyVolumeInProgress}
 		setCondition(claim, v1.PersistentVolumeClaimVolumeModifyingVolume, "", "Modifying the volume to VolumeAttributesClass "+class+".")
 	}); err != nil {
 		return err
 	}
+
 	x.ended = false
 	call, cancel := m.startCall(ctx, b, ReasonModify, fmt.Sprintf("Modifying volume %s to VolumeAttributesClass %s.", b.pv.Name, class))
 	defer cancel()
@@ -138,6 +148,7 @@ func (m *modifier) modify(ctx context.Context, b *binding, x *modification, clas
 		}
 		return m.fail(ctx, b, class, v1.PersistentVolumeClaimModifyVolumeInProgress, err)
 	}
+
 	if err := m.commit(ctx, b, class); err != nil {
 		return m.reportUnrecorded(ctx, b, ReasonModifyFailed, err)
 	}
@@ -150,7 +161,8 @@ func (m *modifier) commit(ctx context.Context, b *binding, class string) error {
 		return err
 	}
 	if err := m.recordResult(ctx, b, func(claim *v1.PersistentVolumeClaim) {
-		claim.Status.CurrentVolumeAttributesClassName, claim.Status.ModifyVolumeStatus = &class, nil
+		claim.Status.CurrentVolumeAttributesClassName = &class
+		claim.Status.ModifyVolumeStatus = nil
 		removeConditions(claim, v1.PersistentVolumeClaimVolumeModifyingVolume, v1.PersistentVolumeClaimVolumeModifyVolumeError)
 	}); err != nil {
 		return err
@@ -165,6 +177,7 @@ func (m *modifier) request(ctx context.Context, b *binding, name string) (req *c
 	if !ok {
 		return nil, errors.New("the class does not exist: create it, or name another")
 	}
+
 	req = &csi.ControllerModifyVolumeRequest{VolumeId: string(b.handle()), MutableParameters: map[string]string{}}
 	maps.Copy(req.MutableParameters, class.Parameters)
 	if m.cfg.ExtraModifyMetadata {
@@ -172,6 +185,8 @@ func (m *modifier) request(ctx context.Context, b *binding, name string) (req *c
 			csirequest.ParameterClaimName: b.claim.Name, csirequest.ParameterClaimNamespace: b.claim.Namespace, csirequest.ParameterVolumeName: b.pv.Name,
 		})
 	}
+
+	// A volume without a secret for modifications uses the one for expansions.
 	secret := new(modifySecret(b.pv))
 	if secret.Name == "" || secret.Namespace == "" {
 		secret = b.pv.Spec.CSI.ControllerExpandSecretRef
@@ -189,16 +204,22 @@ func (m *modifier) fail(ctx context.Context, b *binding, class string, step v1.P
 	if ctx.Err() != nil || errors.Is(cause, kube.ErrNotLeader) {
 		return cause
 	}
-	retry, result := "", cause
+
+	// An infeasible class would be refused again, so it is retried slowly, unless the user has named another since.
+	var retry string
+	result := cause
 	if step == v1.PersistentVolumeClaimModifyVolumeInfeasible && class == ptr.Deref(b.claim.Spec.VolumeAttributesClassName, "") {
 		retry, result = m.retrySlowly(cause)
 	}
+
 	message := fmt.Sprintf("Failed to modify volume %s to VolumeAttributesClass %s: %s.", b.pv.Name, class, describe(cause))
 	m.cfg.Recorder.Event(b.claim, v1.EventTypeWarning, ReasonModifyFailed, message+retry)
-	return cmp.Or(m.recordFailure(ctx, b, cause, func(claim *v1.PersistentVolumeClaim) {
+
+	writeErr := m.recordFailure(ctx, b, cause, func(claim *v1.PersistentVolumeClaim) {
 		claim.Status.ModifyVolumeStatus = &v1.ModifyVolumeStatus{TargetVolumeAttributesClassName: class, Status: step}
 		if answer, called := status.FromError(cause); called {
 			setCondition(claim, v1.PersistentVolumeClaimVolumeModifyVolumeError, answer.Code().String(), message)
 		}
-	}), result)
+	})
+	return cmp.Or(writeErr, result)
 }

@@ -20,17 +20,22 @@ func (e *expander) awaitNodeRetry(ctx context.Context, b *binding, x *expansion,
 	if resizeStatus(b.claim) != v1.PersistentVolumeClaimNodeResizeInfeasible {
 		return nil
 	}
+
 	refused := b.claim.Status.AllocatedResources.Storage()
 	message := fmt.Sprintf("A node has refused to expand volume %s to %s", b.pv.Name, refused)
 	if failure := findCondition(b.claim, v1.PersistentVolumeClaimNodeResizeError); failure != nil {
 		message += ": " + text.Truncate(failure.Message, maxMessage)
 	}
+
+	// The node would probably refuse the same size again, so the next attempt is delayed once.
 	if !x.delayed && refused.Equal(size) {
 		x.delayed = true
 		retry, result := e.retrySlowly(nil)
 		e.cfg.Recorder.Eventf(b.claim, v1.EventTypeWarning, ReasonResizeFailed, "%s. Pods can use the volume at its old size.%s", message, retry)
 		return result
 	}
+
+	// A pod that is starting mounts the volume first, because a new attempt could fail its mount.
 	err := e.checkMounted(ctx, b.claim)
 	if err != nil {
 		e.cfg.Recorder.Eventf(b.claim, v1.EventTypeWarning, ReasonResizeFailed, "%s. The next attempt is delayed: %s.", message, describe(err))

@@ -33,16 +33,23 @@ func (e *expander) awaitTurn(b *binding, x *expansion) (end func(), err error) {
 	if !x.offline {
 		return e.begin(e.loop, b, order.Change)
 	}
-	// The reservation comes first, so that no unpublish is missed.
+
+	// The driver expands this volume only while it is detached. The reservation wakes the claim after an unpublish, and
+	// delays the next publish. It is never refused, and comes first so that no unpublish is missed.
 	cancel, _ := e.begin(e.loop, b, order.AwaitUnpublish)
 	e.reservations.Store(b.key, cancel)
-	if end, err = e.begin(e.loop, b, order.ExpandOffline); err != nil {
+
+	end, err = e.begin(e.loop, b, order.ExpandOffline)
+	if err != nil {
 		return nil, err
 	}
 	if !e.inUse(b) {
-		e.takeReservation(b.key)()
+		// From here on, the expansion itself delays a publish.
+		cancelReservation := e.takeReservation(b.key)
+		cancelReservation()
 		return end, nil
 	}
+
 	end()
 	return nil, e.reportWait(b, &x.wait, v1.EventTypeWarning, ReasonResizeFailed,
 		"The volume is in use, and driver "+e.cfg.DriverName+" can expand it only offline. Stop the pods that use the claim until the volume has been detached.")

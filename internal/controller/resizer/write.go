@@ -107,6 +107,7 @@ func write[T any, P object[T]](ctx context.Context, client resourceClient[T], ob
 // patchOf returns what change does to obj as a merge patch, with obj's resourceVersion as its precondition.
 func patchOf[T any, P object[T]](obj P, change func(P)) ([]byte, error) {
 	edited := P(obj.DeepCopy())
+
 	// The cache drops this annotation. Without it, removing the last other one would remove them all.
 	annotations := edited.GetAnnotations()
 	if len(annotations) == 0 {
@@ -114,12 +115,15 @@ func patchOf[T any, P object[T]](obj P, change func(P)) ([]byte, error) {
 	}
 	annotations[v1.LastAppliedConfigAnnotation] = ""
 	edited.SetAnnotations(annotations)
+
+	// The patch has only what differs, so the resourceVersion is left out of before and put into after.
 	edited.SetManagedFields(nil)
 	edited.SetResourceVersion("")
 	before, err := json.Marshal(edited)
 	if err != nil {
 		return nil, fmt.Errorf("encoding a patch: %w", err)
 	}
+
 	change(edited)
 	edited.SetResourceVersion(obj.GetResourceVersion())
 	after, err := json.Marshal(edited)
