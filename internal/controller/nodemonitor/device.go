@@ -70,7 +70,8 @@ func (h *host) deviceOf(t target) (deviceNumber, bool) {
 	path := t.path
 	if t.mount != nil {
 		// btrfs uses an anonymous device number, but its source names the device.
-		if path = t.mount.Source; !strings.HasPrefix(path, "/dev/") {
+		path = t.mount.Source
+		if !strings.HasPrefix(path, "/dev/") {
 			return deviceNumber{}, false
 		}
 		path = filepath.Join(h.dev, strings.TrimPrefix(path, "/dev/"))

@@ -16,13 +16,19 @@ import (
 // checkOptions detects the failures that the mount table shows. A volume that was requested read-only has
 // "ro" on the pod's mount or on the driver's, and is not reported for being read-only.
 func checkOptions(t target) *volume.Condition {
-	switch {
-	case t.mount == nil:
-	case hasOption(t.mount.VFSOptions, "shutdown"):
+	if t.mount == nil {
+		return nil // a raw block volume has no mount
+	}
+	if hasOption(t.mount.VFSOptions, "shutdown") {
 		return damaged(ReasonMountBroken, "the filesystem was shut down")
-	case hasOption(t.mount.Options, "ro"):
-	case hasOption(t.mount.VFSOptions, "emergency_ro"), // ext4 since Linux 6.15
-		hasOption(t.mount.VFSOptions, "ro") && writableTypes[t.mount.FSType] && !t.stagedReadOnly:
+	}
+	if hasOption(t.mount.Options, "ro") {
+		return nil // the pod has asked for a read-only mount
+	}
+
+	// After an error, the kernel makes the whole filesystem "ro". Since Linux 6.15, ext4 shows "emergency_ro" instead.
+	remountedReadOnly := hasOption(t.mount.VFSOptions, "ro") && writableTypes[t.mount.FSType] && !t.stagedReadOnly
+	if remountedReadOnly || hasOption(t.mount.VFSOptions, "emergency_ro") {
 		return becameReadOnly()
 	}
 	return nil

@@ -80,36 +80,46 @@ func (h *host) volumes() (map[volume.Handle][]target, error) {
 		return nil, fmt.Errorf("reading the mount table: %w", err)
 	}
 	mounts := topmost(list)
-	found := map[volume.Handle][]target{}
 	files, err := glob(h.kubeletDir, "pods", "*", "volumes/kubernetes.io~csi", "*", volumeDataFile)
 	if err != nil {
 		return nil, fmt.Errorf("finding volumes: %w", err)
 	}
-	var foreign, readOnly []*mountinfo.Info
+
+	// A filesystem that its driver has staged read-only has not become so by an error.
+	var readOnly []*mountinfo.Info
 	for path, mount := range mounts {
 		if hasOption(mount.Options, "ro") && strings.HasPrefix(path, h.kubeletDir+"/plugins/") {
 			readOnly = append(readOnly, mount)
 		}
 	}
+
+	found := map[volume.Handle][]target{}
+	var foreign []*mountinfo.Info
 	for _, file := range files {
 		data, err := h.readData(file)
 		if err != nil {
 			return nil, err
 		}
 		path := filepath.Join(filepath.Dir(file), "mount")
-		switch mount := mounts[path]; {
-		case data == nil, mount == nil:
-		// No inline volume is moved, and those of other drivers mostly hold secrets or sockets.
-		case !h.drivers.Has(data.DriverName), h.drivers.IsCluster() && data.Lifecycle == storagev1.VolumeLifecycleEphemeral:
-			foreign = append(foreign, mount)
-		default:
-			handle := h.drivers.Join(data.DriverName, data.VolumeHandle)
-			found[handle] = append(found[handle], target{
-				path: path, mount: mount, staging: filepath.Join(h.stagingDir(handle), "globalmount"),
-				stagedReadOnly: slices.ContainsFunc(readOnly, func(m *mountinfo.Info) bool { return filesystemOf(m).mountedBy(mount) }),
-			})
+		mount := mounts[path]
+		if data == nil || mount == nil {
+			continue // the kubelet is still setting the volume up, or already tearing it down
 		}
+
+		// No inline volume is moved, and those of other drivers mostly hold secrets or sockets.
+		ignoredInline := h.drivers.IsCluster() && data.Lifecycle == storagev1.VolumeLifecycleEphemeral
+		if !h.drivers.Has(data.DriverName) || ignoredInline {
+			foreign = append(foreign, mount)
+			continue
+		}
+
+		handle := h.drivers.Join(data.DriverName, data.VolumeHandle)
+		found[handle] = append(found[handle], target{
+			path: path, mount: mount, staging: filepath.Join(h.stagingDir(handle), "globalmount"),
+			stagedReadOnly: slices.ContainsFunc(readOnly, func(m *mountinfo.Info) bool { return filesystemOf(m).mountedBy(mount) }),
+		})
 	}
+
 	err = h.blockVolumes(found)
 	h.remember(found, foreign)
 	h.addReplaced(found, foreign)

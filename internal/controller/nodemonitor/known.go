@@ -54,13 +54,15 @@ type knownFilesystem struct {
 
 // remember records the driver's volumes. foreign are the mounts of other drivers.
 func (h *host) remember(found map[volume.Handle][]target, foreign []*mountinfo.Info) {
-	k, now := &h.known, time.Now()
+	now := time.Now()
+	k := &h.known
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.all == nil {
 		k.all = map[filesystem]*knownFilesystem{}
 	}
 	maps.DeleteFunc(k.all, func(_ filesystem, f *knownFilesystem) bool { return now.Sub(f.needed) > filesystemTTL })
+
 	for _, m := range foreign {
 		f := k.all[filesystemOf(m)]
 		if f == nil {
@@ -71,14 +73,19 @@ func (h *host) remember(found map[volume.Handle][]target, foreign []*mountinfo.I
 			f.ended = true
 		}
 	}
+
 	for handle, targets := range found {
 		for _, t := range targets {
 			var key filesystem
 			if t.mount != nil {
 				key = filesystemOf(t.mount)
-			} else if key.number, _ = h.deviceOf(t); key.number == (deviceNumber{}) {
-				continue
+			} else {
+				key.number, _ = h.deviceOf(t)
+				if key.number == (deviceNumber{}) {
+					continue // a raw block volume is known only by its device
+				}
 			}
+
 			f := k.all[key]
 			if f == nil || f.handle != handle || f.ended {
 				f = &knownFilesystem{filesystem: key, handle: handle}
@@ -100,7 +107,8 @@ func (k *knownFilesystems) of(handle volume.Handle) (filesystems []knownFilesyst
 		if f.handle != handle {
 			continue
 		}
-		f.needed, seen = time.Now(), true
+		seen = true
+		f.needed = time.Now()
 		if !f.ended {
 			filesystems = append(filesystems, *f)
 		}

@@ -20,6 +20,7 @@ func (h *host) leftover(handle volume.Handle, pv string) (string, error) {
 	if !h.inKubeletDir() {
 		return h.wrongKubeletDir().Error(), nil
 	}
+
 	staging := h.stagingDir(handle)
 	for _, path := range [][]string{
 		{staging, volumeDataFile},
@@ -35,6 +36,7 @@ func (h *host) leftover(handle volume.Handle, pv string) (string, error) {
 			return "the kubelet has not removed " + files[0], nil
 		}
 	}
+
 	if !h.seesAllProcesses() {
 		return "the monitor cannot see the node's processes: run its pod with hostPID", nil
 	}
@@ -53,6 +55,7 @@ func (h *host) leftover(handle volume.Handle, pv string) (string, error) {
 			}
 		}
 	})
+
 	switch {
 	case why != "":
 		return why, nil
@@ -65,6 +68,7 @@ func (h *host) leftover(handle volume.Handle, pv string) (string, error) {
 	case !seen:
 		return h.anyKernelLeftover(mounted)
 	}
+
 	for _, f := range filesystems {
 		if why, err := h.kernelLeftover(f, mounted); why != "" || err != nil {
 			return why, err

@@ -116,17 +116,22 @@ func (m *Monitor) Run(ctx context.Context) error {
 			m.find(ctx, now)
 			_ = m.findNetwork() // the first error was logged, and status names a node without addresses
 		}
+
 		m.states.unstage(m.host.staged, now)
 		if m.states.anyLeaving(m.host.staged) {
 			m.reports.extendHoldPoll(now)
 		}
+
 		m.states.expire(now)
 		results = m.startChecks(ctx, m.states.start(now))
+
 		m.logChanges(klog.FromContext(ctx), logged, now)
 		volumes := m.states.report(now)
 		m.metrics.failing.Set(float64(countFailing(volumes)))
 		m.reports.set(volumes)
 		m.reports.addDisks(m.states.disks(m.cfg.Drivers))
+
+		// Collect the results of the checks until the next tick.
 		for waiting := true; waiting; {
 			select {
 			case <-ctx.Done():
@@ -205,11 +210,15 @@ func (m *Monitor) logChanges(logger klog.Logger, logged map[volume.Handle]*volum
 // finish handles the results of a tick. A result that changes the report counts only after the volumes
 // were listed again, because probes during an unmount can return anything.
 func (m *Monitor) finish(ctx context.Context, results []result, now time.Time) {
-	if slices.ContainsFunc(results, m.states.changes) && !m.find(ctx, now) {
+	if slices.ContainsFunc(results, m.states.changes) {
+		listed := m.find(ctx, now)
 		for i := range results {
-			results[i].unknown = results[i].unknown || m.states.changes(results[i])
+			if !listed && m.states.changes(results[i]) {
+				results[i].unknown = true
+			}
 		}
 	}
+
 	for _, r := range results {
 		m.states.finish(r, now)
 	}

@@ -27,11 +27,13 @@ func podMountOf(t target) podMount { return podMount{t.path, t.mount.ID, numberO
 // running container does not get the mount with which a driver replaces a dead one. Reading all mount
 // tables is expensive, so a mount is searched for only until its pod is found to have no earlier one.
 func (h *host) addReplaced(found map[volume.Handle][]target, foreign []*mountinfo.Info) {
+	// A filesystem that the kubelet has mounted for any pod is not a replaced one.
 	inUse := sets.New[deviceNumber]()
 	for _, m := range foreign {
 		inUse.Insert(numberOf(m))
 	}
-	current, unknown := sets.New[podMount](), map[*target]volume.Handle{}
+	current := sets.New[podMount]()
+	unknown := map[*target]volume.Handle{}
 	for handle, targets := range found {
 		for i, t := range targets {
 			if t.mount == nil {
@@ -49,10 +51,13 @@ func (h *host) addReplaced(found map[volume.Handle][]target, foreign []*mountinf
 	if len(unknown) == 0 {
 		return
 	}
+
+	// Search the containers of each target's pod for another filesystem of the same volume.
 	err := h.eachNamespace(func(process string, mounts []*mountinfo.Info) {
 		pods := podsOf(mounts)
 		for t, handle := range unknown {
-			if uid, _, _ := strings.Cut(strings.TrimPrefix(t.path, h.kubeletDir+"/pods/"), "/"); !pods.Has(uid) {
+			podUID, _, _ := strings.Cut(strings.TrimPrefix(t.path, h.kubeletDir+"/pods/"), "/")
+			if !pods.Has(podUID) {
 				continue
 			}
 			for path, m := range topmost(mounts) {
@@ -65,6 +70,8 @@ func (h *host) addReplaced(found map[volume.Handle][]target, foreign []*mountinf
 			}
 		}
 	})
+
+	// After an error the search is repeated, unless a permission is missing, which a repetition would lack too.
 	searched := err == nil || errors.Is(err, fs.ErrPermission)
 	for t := range unknown {
 		if searched && len(t.replaced) == 0 {

@@ -177,12 +177,15 @@ func (r *reporter) step(ctx context.Context) (pause time.Duration, err error) {
 		defer r.mu.Unlock()
 		r.err = err
 	}()
+
 	// Report the volumes even if the hold cannot be read.
 	holdErr := r.checkHold(ctx)
+
 	r.mu.Lock()
 	report := volume.NodeReport{Interval: metav1.Duration{Duration: r.cfg.Interval}, Pod: r.cfg.Pod, Volumes: r.volumes, Disks: r.disks, Clean: r.clean, NotClean: r.notClean, Network: r.network}
 	holdAt := r.holdAt
 	r.mu.Unlock()
+
 	failing := countFailing(report.Volumes) > 0
 	now := r.cfg.Clock.Now()
 	same := reflect.DeepEqual(report.Volumes, r.written.Volumes) && reflect.DeepEqual(report.Clean, r.written.Clean) &&
@@ -195,8 +198,11 @@ func (r *reporter) step(ctx context.Context) (pause time.Duration, err error) {
 			return 0, errors.Join(holdErr, err)
 		}
 		logClean(klog.FromContext(ctx), r.written, report)
-		r.written, r.writtenAt = report, now
+		r.written = report
+		r.writtenAt = now
 	}
+
+	// The next step is the refresh of a failure or the next read of the hold, whichever comes first.
 	if failing {
 		pause = r.writtenAt.Add(refreshInterval).Sub(now)
 	}
@@ -211,7 +217,8 @@ func (r *reporter) step(ctx context.Context) (pause time.Duration, err error) {
 
 // withoutMessages keeps only the kinds and reasons of the conditions.
 func withoutMessages(report volume.NodeReport) volume.NodeReport {
-	report.Volumes, report.NotClean = slices.Clone(report.Volumes), nil
+	report.NotClean = nil
+	report.Volumes = slices.Clone(report.Volumes)
 	for i, r := range report.Volumes {
 		if r.Condition != nil {
 			report.Volumes[i].Condition = &volume.Condition{Kind: r.Condition.Kind, Reason: r.Condition.Reason, OnNetwork: r.Condition.OnNetwork, OnDisk: r.Condition.OnDisk}

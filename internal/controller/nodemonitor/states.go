@@ -62,7 +62,8 @@ func newStates(interval, timeout time.Duration) *states {
 func (s *states) inherit(report volume.NodeReport) {
 	for _, r := range report.Volumes {
 		for _, handle := range r.Handles {
-			if v := (&volumeState{condition: r.Condition}); v.damage() != nil {
+			v := &volumeState{condition: r.Condition}
+			if v.damage() != nil {
 				s.volumes[handle] = v
 			} else if r.Condition != nil {
 				s.inherited.Insert(handle)
@@ -80,13 +81,18 @@ func (s *states) update(found map[volume.Handle][]target, now time.Time) (unmoun
 			fresh := &volumeState{next: now}
 			if v != nil {
 				s.inheritFromMount(handle, v)
-				fresh.recoveredAt, fresh.condition = v.recoveredAt, v.damage()
+				fresh.recoveredAt = v.recoveredAt
+				fresh.condition = v.damage()
 			}
-			s.volumes[handle], v = fresh, fresh
+			v = fresh
+			s.volumes[handle] = v
 		}
-		v.targets, v.mounted = targets, true
+		v.targets = targets
+		v.mounted = true
 		s.leaving.Delete(handle)
 	}
+
+	// A volume that is no longer mounted is kept only while the report has its damage or its recovery.
 	for handle, v := range s.volumes {
 		if _, ok := found[handle]; ok {
 			continue
@@ -126,7 +132,8 @@ func (v *volumeState) mountedAnew(targets []target) bool {
 func (s *states) unstage(staged func(volume.Handle) bool, now time.Time) {
 	for handle, v := range s.volumes {
 		if !v.mounted && v.condition != nil && !staged(handle) {
-			v.condition, v.recoveredAt = nil, now
+			v.condition = nil
+			v.recoveredAt = now
 		}
 	}
 }
@@ -163,7 +170,8 @@ func (s *states) start(now time.Time) map[volume.Handle]*volumeState {
 	due := map[volume.Handle]*volumeState{}
 	for handle, v := range s.volumes {
 		if v.mounted && v.startedAt.IsZero() && !v.next.After(now) {
-			v.startedAt, v.waitingSince = now, now
+			v.startedAt = now
+			v.waitingSince = now
 			due[handle] = v
 		}
 	}
@@ -200,34 +208,43 @@ func (s *states) finish(r result, now time.Time) {
 	if s.volumes[r.handle] != v {
 		return // it was about a mount that is gone
 	}
+
 	v.next = v.startedAt.Add(s.interval)
 	v.startedAt = time.Time{}
-	switch {
-	case r.unknown:
-	case r.condition == nil:
+	if r.unknown {
+		return // the result shows neither a failure nor a recovery
+	}
+
+	if r.condition == nil {
 		v.last = nil
 		if v.condition != nil || s.inherited.Has(r.handle) {
-			v.condition, v.recoveredAt = nil, now
+			v.condition = nil
+			v.recoveredAt = now
 			s.inherited.Delete(r.handle)
 		}
-	default:
-		v.condition, v.last = v.conditionAfter(r.condition), r.condition
-		v.next = now
-		if v.condition != nil {
-			v.recoveredAt = time.Time{}
-			v.next = now.Add(min(failingCheckInterval, s.interval))
-		}
+		return
 	}
+
+	v.condition = v.conditionAfter(r.condition)
+	v.last = r.condition
+	if v.condition == nil {
+		v.next = now // a failure is reported only after a second check, which need not wait
+		return
+	}
+	v.recoveredAt = time.Time{}
+	v.next = now.Add(min(failingCheckInterval, s.interval))
 }
 
 // expire fails the volumes whose current probe has timed out.
 func (s *states) expire(now time.Time) {
 	for _, v := range s.volumes {
-		if v.responded.Swap(false) {
+		responded := v.responded.Swap(false)
+		if responded {
 			v.waitingSince = now
 		}
 		if v.mounted && !v.startedAt.IsZero() && now.Sub(v.waitingSince) >= s.timeout {
-			v.condition, v.recoveredAt = withStall(v.condition, notResponding(s.timeout)), time.Time{}
+			v.condition = withStall(v.condition, notResponding(s.timeout))
+			v.recoveredAt = time.Time{}
 		}
 	}
 }

@@ -69,7 +69,7 @@ func (h *host) kernelLeftover(f knownFilesystem, mounted map[deviceNumber]string
 		return stillMapped(dir), nil
 	case hasHolders(dir):
 		return "another device is built on the volume's device " + filepath.Base(dir), nil
-	case h.waitsForStorage(dir), slices.ContainsFunc(strings.Fields(readLine(filepath.Join(dir, "inflight"))), func(n string) bool { return n != "0" }):
+	case h.waitsForStorage(dir), hasRequestsInFlight(dir):
 		return writesQueued(dir), nil
 	}
 	return "", nil
@@ -83,13 +83,19 @@ func (h *host) anyKernelLeftover(mounted map[deviceNumber]string) (string, error
 	for number := range mounted {
 		inUse[number.String()] = true
 	}
+
 	devices, err := glob(h.blockDevices(), "*")
 	if err != nil {
 		return "", err
 	}
 	for _, link := range devices {
-		switch dir, err := filepath.EvalSymlinks(link); {
-		case gone(err), inUse[filepath.Base(link)]:
+		// The volume has no mount left, so a device that is mounted is not the volume's.
+		dir, err := filepath.EvalSymlinks(link)
+		if gone(err) || inUse[filepath.Base(link)] {
+			continue
+		}
+
+		switch {
 		case err != nil:
 			return "", fmt.Errorf("finding a block device: %w", err)
 		case h.hasSuperblock(dir):
@@ -100,6 +106,8 @@ func (h *host) anyKernelLeftover(mounted map[deviceNumber]string) (string, error
 			return unknown + writesQueued(dir), nil
 		}
 	}
+
+	// NFS and FUSE have no device. Their writeback state is named after a device number with the major 0.
 	states, err := glob(h.sys, "class/bdi", "*")
 	if err != nil {
 		return "", err
@@ -109,6 +117,7 @@ func (h *host) anyKernelLeftover(mounted map[deviceNumber]string) (string, error
 			return unknown + "the kernel still has the unmounted NFS or FUSE filesystem " + number, nil
 		}
 	}
+
 	for _, fsType := range countedTypes {
 		if why, err := h.unmountedOfType(fsType, mounted); why != "" || err != nil {
 			return unknown + why, err
@@ -157,6 +166,12 @@ func (h *host) hasSuperblock(dir string) bool {
 func hasHolders(dir string) bool {
 	holders, _ := os.ReadDir(filepath.Join(dir, "holders")) // a device that is gone has none
 	return len(holders) > 0
+}
+
+// hasRequestsInFlight reports whether a device has reads or writes that its storage has not answered.
+func hasRequestsInFlight(dir string) bool {
+	counts := strings.Fields(readLine(filepath.Join(dir, "inflight")))
+	return slices.ContainsFunc(counts, func(n string) bool { return n != "0" })
 }
 
 // waitsForStorage reports whether a device may hold requests back. Those do not count as in flight.
