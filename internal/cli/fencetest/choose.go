@@ -46,9 +46,14 @@ func (r *run) chooseNode(ctx context.Context, drainer drain.Drainer, tests []*te
 		return nil, err
 	}
 
+	for _, node := range nodes[:min(len(nodes), nodesTried)] {
+		if err := drainer.Check(ctx, node.Name); err == nil {
+			return node, nil
+		}
+	}
+
 	// If each drain is refused now, the first one is tried anyway. An operator may react to the cordon.
-	tried := nodes[:min(len(nodes), nodesTried)]
-	return nodes[max(slices.IndexFunc(tried, func(node *v1.Node) bool { return drainer.Check(ctx, node.Name) == nil }), 0)], nil
+	return nodes[0], nil
 }
 
 // listCandidates leaves out a cordoned node, on which its user may be working.
@@ -83,7 +88,9 @@ func (r *run) sortByDisturbance(ctx context.Context, nodes []*v1.Node) error {
 	err := pager.New(kube.Pages(r.client.CoreV1().Pods(metav1.NamespaceAll).List)).EachListItem(ctx, metav1.ListOptions{}, func(obj runtime.Object) error {
 		if pod, isPod := obj.(*v1.Pod); isPod && !kube.Finished(pod) {
 			all[pod.Spec.NodeName]++
-			stateful[pod.Spec.NodeName] += min(len(kube.ClaimNames(pod)), 1)
+			if len(kube.ClaimNames(pod)) > 0 {
+				stateful[pod.Spec.NodeName]++
+			}
 		}
 		return nil
 	})

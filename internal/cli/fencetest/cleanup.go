@@ -29,6 +29,8 @@ func (t *test) cleanUp(ctx context.Context) error {
 	t.Step("Cleaning up")
 	// The finalizer goes first: no verdict needs it now, and the policy keeps the volume off the node.
 	err := errors.Join(t.endOptOut(ctx), t.unpin(ctx), t.removePod(ctx, testpod.Reader), t.removePod(ctx, testpod.Writer))
+
+	// These steps stop at the first error. The record goes last, so that --cleanup finds what is left.
 	for _, step := range []func(context.Context) error{t.liftNetworkFence, t.reopenNode, t.removeVolume, t.removeRecord} {
 		if err == nil {
 			err = step(ctx)
@@ -37,6 +39,7 @@ func (t *test) cleanUp(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
+
 	if t.record.Network != nil || t.record.Closed {
 		err = fmt.Errorf("%w; node %s may get no volumes of this storage yet, and stays tainted; reboot it if it cannot unmount (docs/setup/fence-test.md#if-the-node-cannot-unmount)", err, t.record.Node)
 	}
@@ -107,14 +110,20 @@ func (t *test) mayHaveStuckMount(node *v1.Node) bool {
 	return t.record.Stuck && !hasRebooted && !t.unmounted
 }
 
+// removeVolume deletes the scratch claim, and waits until the driver has deleted its volume.
 func (t *test) removeVolume(ctx context.Context) error {
-	claims, volumes := t.client.CoreV1().PersistentVolumeClaims(t.record.Namespace), t.client.CoreV1().PersistentVolumes()
-	if wait.PollUntilContextTimeout(ctx, statuscmd.PollInterval, min(provisionGrace, t.Timeout), true, func(ctx context.Context) (bool, error) {
+	claims := t.client.CoreV1().PersistentVolumeClaims(t.record.Namespace)
+	volumes := t.client.CoreV1().PersistentVolumes()
+
+	err := wait.PollUntilContextTimeout(ctx, statuscmd.PollInterval, min(provisionGrace, t.Timeout), true, func(ctx context.Context) (bool, error) {
 		claim, err := claims.Get(ctx, t.record.Claim, metav1.GetOptions{})
 		return err != nil || claim.Spec.VolumeName != "", nil //nolint:nilerr // there is nothing to wait for
-	}) != nil {
+	})
+	if err != nil {
 		t.Step("Claim %s has got no volume; if one appears and the class retains it, delete it yourself", t.record.Claim)
 	}
+
+	// A class with Retain would keep the scratch volume.
 	pv, err := t.findVolume(ctx)
 	if err != nil {
 		return err
@@ -125,6 +134,7 @@ func (t *test) removeVolume(ctx context.Context) error {
 			return fmt.Errorf("setting the reclaim policy of PersistentVolume %s: %w", pv.Name, err)
 		}
 	}
+
 	err = t.Await(ctx, "claim "+t.record.Claim+" to be deleted", func() error { return gone(claims.Delete(ctx, t.record.Claim, metav1.DeleteOptions{})) })
 	if err != nil || pv == nil {
 		return err

@@ -130,7 +130,8 @@ func newTestCommand() *cobra.Command {
 
 		ctx, stop := drain.UntilSignal(cmd.Context())
 		defer stop()
-		r.Out, r.Began = cmd.OutOrStdout(), time.Now()
+		r.Out = cmd.OutOrStdout()
+		r.Began = time.Now()
 
 		code, err := r.start(ctx, class)
 		if code != 0 {
@@ -151,12 +152,14 @@ func objectName(arg string) string {
 
 func (o *options) parse(args []string, fence string) (class string, err error) {
 	if fence != "" {
-		if o.kind, err = classfence.Parse(fence); err != nil || o.kind == classfence.None {
+		o.kind, err = classfence.Parse(fence)
+		if err != nil || o.kind == classfence.None {
 			return "", fmt.Errorf("--fence=%s: use detach or network", fence)
 		}
 	}
 
-	class, o.node = objectName(strings.Join(args, "")), objectName(o.node)
+	class = objectName(strings.Join(args, ""))
+	o.node = objectName(o.node)
 	switch {
 	case len(args) > 1, len(args) == 1 && class == "":
 		return "", errors.New("name one StorageClass, or none to test all that need it")

@@ -51,23 +51,30 @@ func (t *test) setNetworkFence(ctx context.Context, source *v1.CSIPersistentVolu
 	if err != nil {
 		return err
 	}
+
 	fence, err := addonsfence.FenceOf(node, source)
 	if err != nil {
 		return fmt.Errorf("the volume cannot be fenced: %w", err)
 	}
-	if fence.CIDRs, err = t.chooseAddresses(ctx, node, fence.Driver); err != nil {
+	fence.CIDRs, err = t.chooseAddresses(ctx, node, fence.Driver)
+	if err != nil {
 		return err
 	}
+
 	driver := addonsfence.New(t.dynamic, fenceOwner)
 	if err := cmp.Or(driver.Refresh(ctx), driver.Check(fence), driver.CheckSoleOwner(ctx, fence), t.checkDrained(ctx, node)); err != nil {
 		return err
 	}
+
+	// The record comes first, so that --cleanup lifts the fence if this command is killed.
 	t.record.Network = &fence
 	if err := t.patchRecord(ctx, recordKey, t.record.encode()); err != nil {
 		return err
 	}
+
 	t.Step("Waiting for the storage to block %s", strings.Join(fence.CIDRs, ", "))
-	if err = driver.Fence(ctx, fence); apierrors.IsForbidden(err) {
+	err = driver.Fence(ctx, fence)
+	if apierrors.IsForbidden(err) {
 		t.record.Network = nil // the user may list the objects, and so has failed to create one
 	}
 	return err
@@ -87,10 +94,14 @@ func (t *test) liftNetworkFence(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	driver, fence := addonsfence.New(t.dynamic, fenceOwner), *t.record.Network
+
+	// A real failover may have fenced the node meanwhile, and lifting this fence could end that one too.
+	driver := addonsfence.New(t.dynamic, fenceOwner)
+	fence := *t.record.Network
 	if err := cmp.Or(checkNotFenced(node), driver.CheckSoleOwner(ctx, fence)); err != nil {
 		return err
 	}
+
 	t.Step("Waiting for the storage to allow %s again", strings.Join(fence.CIDRs, ", "))
 	if err := driver.Unfence(ctx, fence); err != nil {
 		return fmt.Errorf("lifting the network fence: %w", err)

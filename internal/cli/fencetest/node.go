@@ -85,6 +85,8 @@ func (t *test) closeNode(ctx context.Context, scratch *storagev1.VolumeAttachmen
 	if err := t.setTaint(ctx, true); err != nil {
 		return err
 	}
+
+	// An admission policy takes effect after a delay. A dry run that this policy denies shows that it has.
 	attachments := t.client.StorageV1().VolumeAttachments()
 	probe := &storagev1.VolumeAttachment{ObjectMeta: metav1.ObjectMeta{Name: t.record.Claim}, Spec: scratch.Spec}
 	return t.Await(ctx, "node "+t.record.Node+" to get no other volumes", func() error {
@@ -92,6 +94,8 @@ func (t *test) closeNode(ctx context.Context, scratch *storagev1.VolumeAttachmen
 		if err == nil || !strings.Contains(err.Error(), t.record.denialMarker()) {
 			return cmp.Or(err, errors.New("the admission policy is not in force yet"))
 		}
+
+		// An attach that began before the policy may still complete.
 		all, err := attachments.List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return err
@@ -110,7 +114,8 @@ func (r record) denialMarker() string { return "[" + r.Claim + "]" }
 
 // createPolicy needs nothing of the chart, and so also works beside a driver, and before an install.
 func (t *test) createPolicy(ctx context.Context, driver string) error {
-	client, meta := t.client.AdmissionregistrationV1(), metav1.ObjectMeta{Name: recordName}
+	client := t.client.AdmissionregistrationV1()
+	meta := metav1.ObjectMeta{Name: recordName}
 	creation := admissionv1.RuleWithOperations{
 		Operations: []admissionv1.OperationType{admissionv1.Create},
 		Rule:       admissionv1.Rule{APIGroups: []string{storagev1.GroupName}, APIVersions: []string{"*"}, Resources: []string{"volumeattachments"}},

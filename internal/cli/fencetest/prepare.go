@@ -23,7 +23,8 @@ func (t *test) prepare(ctx context.Context) error {
 		}
 	}
 
-	if t.image = cmp.Or(t.image, t.installed.Container.Image); t.image == "" {
+	t.image = cmp.Or(t.image, t.installed.Container.Image)
+	if t.image == "" {
 		return fmt.Errorf("no leading pod of ha-sidecar was found in namespace %s; try again in a few seconds, or name its image with --image", t.installed.Namespace)
 	}
 	return nil
@@ -61,9 +62,11 @@ func (t *test) chooseKind(ctx context.Context) (err error) {
 		return fmt.Errorf("its declaration is refused: %w", err)
 	}
 
-	if t.kind = cmp.Or(t.kind, t.declared); t.kind == classfence.None {
+	t.kind = cmp.Or(t.kind, t.declared)
+	if t.kind == classfence.None {
 		proposed, why := classfence.Propose(t.class, t.driver)
-		if t.kind = proposed; proposed == classfence.None {
+		t.kind = proposed
+		if proposed == classfence.None {
 			return fmt.Errorf("it is not known to have a fence, because %s; use the power fence, or choose one with --fence", why)
 		}
 	}
@@ -80,6 +83,8 @@ func (t *test) followFailure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// A failure on a node that has been deleted cannot be repeated there.
 	var nodes []string
 	for _, failure := range results.Failures(t.class, t.kind) {
 		if failure.Node == "" {
@@ -94,7 +99,9 @@ func (t *test) followFailure(ctx context.Context) error {
 	if len(nodes) == 0 {
 		return nil
 	}
-	if t.node = cmp.Or(t.node, nodes[0]); !slices.Contains(nodes, t.node) {
+
+	t.node = cmp.Or(t.node, nodes[0])
+	if !slices.Contains(nodes, t.node) {
 		return fmt.Errorf("this fence has failed its test on node %s, and only a pass there replaces that; use --node=%[1]s", nodes[0])
 	}
 	t.Step("This fence has failed its last test on node %s; a pass will replace that result", t.node)

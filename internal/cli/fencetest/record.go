@@ -106,12 +106,15 @@ func (t *test) cleanUpEarlier(ctx context.Context) error {
 	if err != nil || !slices.Contains([]int{1, recordVersion}, t.record.Version) || !strings.HasPrefix(t.record.Claim, recordName+"-") {
 		return fmt.Errorf("ConfigMap %s/%s is no record of this version of fence test; run --cleanup with the version that made it", cm.Namespace, cm.Name)
 	}
+
 	t.Step("Found an earlier test; watching for %v whether it still runs", abandonedAfter)
 	select {
 	case <-time.After(abandonedAfter):
 	case <-ctx.Done():
 		return statuscmd.ErrInterrupted
 	}
+
+	// A test that still runs has written a heartbeat meanwhile, so this update conflicts. Otherwise it takes the record over.
 	cm.Data[heartbeatKey] = rand.String(8)
 	_, err = t.configMaps().Update(ctx, cm, metav1.UpdateOptions{})
 	switch {
@@ -122,7 +125,9 @@ func (t *test) cleanUpEarlier(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("writing ConfigMap %s: %w", recordName, err)
 	}
+
 	t.recordUID = cm.UID
-	defer t.startHeartbeat(ctx)()
+	stopHeartbeat := t.startHeartbeat(ctx)
+	defer stopHeartbeat()
 	return t.cleanUp(ctx)
 }

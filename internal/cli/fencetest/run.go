@@ -74,7 +74,8 @@ func (r *run) start(ctx context.Context, class string) (int, error) {
 		return exitError, refusal
 	}
 	code, err := r.testOnOneNode(ctx, tests)
-	if err = errors.Join(refusal, err); err != nil {
+	err = errors.Join(refusal, err)
+	if err != nil {
 		return cmp.Or(code, exitError), err
 	}
 	return code, nil
@@ -170,7 +171,8 @@ func (r *run) testOnOneNode(ctx context.Context, tests []*test) (code int, _ err
 		for _, t := range tests {
 			last, err := t.play(ctx, node.Name, cmp.Or(r.connection.Namespace(), t.installed.Namespace))
 			code = graver(code, last)
-			if err = errors.Join(err, r.declare(ctx, t)); err != nil {
+			err = errors.Join(err, r.declare(ctx, t))
+			if err != nil {
 				return err // the node may need a reboot now
 			}
 		}
@@ -220,14 +222,17 @@ func (t *test) play(ctx context.Context, name, namespace string) (int, error) {
 
 // playRound tests one scratch volume, from its creation to its deletion.
 func (t *test) playRound(ctx context.Context, namespace string, node *v1.Node, s shape) (int, error) {
-	t.shape, t.seen = s, evidence{}
+	t.shape = s
+	t.seen = evidence{}
 	err := t.createRecord(context.WithoutCancel(ctx), namespace)
 	if err != nil {
 		return exitError, err
 	}
-	defer t.startHeartbeat(ctx)()
+	stopHeartbeat := t.startHeartbeat(ctx)
+	defer stopHeartbeat()
 
-	if err = t.gather(ctx, node); ctx.Err() != nil {
+	err = t.gather(ctx, node)
+	if ctx.Err() != nil {
 		t.Step("Interrupted. If you interrupt the cleanup too, finish it with fence test --cleanup")
 		err = statuscmd.ErrInterrupted
 	}

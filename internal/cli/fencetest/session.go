@@ -26,14 +26,19 @@ func newSession(ctx context.Context, stream func(context.Context, io.Reader, io.
 	ctx, cancel := context.WithCancelCause(ctx)
 	in, questions := io.Pipe()
 	answers, out := io.Pipe()
-	context.AfterFunc(ctx, func() { _, _ = questions.Close(), out.CloseWithError(context.Cause(ctx)) })
+	context.AfterFunc(ctx, func() {
+		_ = questions.Close()
+		_ = out.CloseWithError(context.Cause(ctx))
+	})
 	go func() { cancel(cmp.Or(stream(ctx, in, out), errors.New("the writer has ended"))) }()
 	return &session{questions: questions, answers: json.NewDecoder(answers), close: cancel}
 }
 
 // ask returns a report that the writer has made after this call began.
 func (s *session) ask() (r testpod.Report, err error) {
-	defer time.AfterFunc(answerTimeout, func() { s.close(fmt.Errorf("no answer within %v", answerTimeout)) }).Stop()
+	timeout := time.AfterFunc(answerTimeout, func() { s.close(fmt.Errorf("no answer within %v", answerTimeout)) })
+	defer timeout.Stop()
+
 	_, _ = io.WriteString(s.questions, "\n") // the read below fails too, with the cause
 	if err := s.answers.Decode(&r); err != nil {
 		return testpod.Report{}, fmt.Errorf("asking the writer: %w", err)

@@ -25,14 +25,15 @@ func (s shape) accessMode() v1.PersistentVolumeAccessMode {
 	return v1.ReadWriteOnce
 }
 
-// sample is a sort that gets a round.
+// sample is a combination of access mode and backend, which is tested with a scratch volume of its own.
 type sample struct {
 	sort classfence.Sort
 	// lacksPass: the class has such volumes, and they had no pass at the start.
 	lacksPass bool
 }
 
-// findSamples returns one for each sort. Those without a pass come first, in case a round leaves the node needing a reboot.
+// findSamples returns a sample for each access mode and backend among the class's PersistentVolumes. Those without a
+// pass come first, in case a round leaves the node needing a reboot.
 func (t *test) findSamples(ctx context.Context) ([]sample, error) {
 	all, err := t.client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -42,6 +43,7 @@ func (t *test) findSamples(ctx context.Context) ([]sample, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	sorts := sets.New[classfence.Sort]()
 	for _, pv := range all.Items {
 		if classfence.IsOfClass(&pv, t.class) && classfence.NeedsTest(&pv) {
@@ -49,6 +51,7 @@ func (t *test) findSamples(ctx context.Context) ([]sample, error) {
 		}
 	}
 	t.sorts = slices.SortedFunc(maps.Keys(sorts), func(a, b classfence.Sort) int { return strings.Compare(b.String(), a.String()) })
+
 	subject := classfence.Subject{Class: t.class, Kind: t.kind, Sorts: t.sorts}
 	byOutcome := map[classfence.Outcome][]sample{}
 	if results.NeedsExclusivePass(subject) {
@@ -61,23 +64,29 @@ func (t *test) findSamples(ctx context.Context) ([]sample, error) {
 	return slices.Concat(byOutcome[classfence.Unproven], byOutcome[classfence.Failed], byOutcome[classfence.Passed]), nil
 }
 
-// testSorts plays a round for each sort, and returns the gravest exit code.
+// testSorts calls round for each access mode and backend that the class has, and returns the gravest exit code.
 func (t *test) testSorts(ctx context.Context, round func(shape) (int, error)) (code int, err error) {
 	samples, err := t.findSamples(ctx)
 	if err != nil {
 		return exitError, err
 	}
 	if len(samples) == 0 {
-		return round(shape{})
+		return round(shape{}) // the class has no volumes to imitate
 	}
+
+	// The driver chooses the backend of a scratch volume, so a round may test another sample than it was meant for.
 	var tested []classfence.Sort
 	isTested := func(s sample) bool {
 		return slices.ContainsFunc(tested, func(sort classfence.Sort) bool { return sort.Covers(s.sort) })
 	}
 	for _, s := range samples {
-		if err != nil || ctx.Err() != nil || isTested(s) {
+		if err != nil || ctx.Err() != nil {
+			break
+		}
+		if isTested(s) {
 			continue
 		}
+
 		var last int
 		last, err = round(shape{shared: s.sort.Shared, block: s.sort.Device})
 		if outcome, _ := judge(t.seen); outcome != classfence.Unproven {
@@ -85,6 +94,8 @@ func (t *test) testSorts(ctx context.Context, round func(shape) (int, error)) (c
 		}
 		code = graver(code, last)
 	}
+
+	// A result for some of the volumes must not look like one for the whole class.
 	for _, s := range slices.DeleteFunc(samples, isTested) {
 		if s.lacksPass && len(tested) > 0 {
 			t.Say("NOT TESTED: the class also has %s. Repeat the test: the driver chooses a volume's backend, and each result is kept. If the class no longer makes such volumes, use the power fence for them.", s.sort)

@@ -25,7 +25,8 @@ const (
 	unmountGrace = 90 * time.Second
 )
 
-// gather fills t.seen as far as it gets.
+// gather starts a writer on node, fences it, and reads the volume from another node. It records what it observes in
+// t.seen, so that a test that ends early can still be judged.
 func (t *test) gather(ctx context.Context, node *v1.Node) error {
 	t.Step("Creating claim %s/%s, and a writer from image %s", t.record.Namespace, t.record.Claim, t.image)
 	if _, err := t.client.CoreV1().PersistentVolumeClaims(t.record.Namespace).Create(ctx, t.newClaim(), metav1.CreateOptions{}); err != nil {
@@ -36,6 +37,7 @@ func (t *test) gather(ctx context.Context, node *v1.Node) error {
 		return err
 	}
 	t.record.Node = pod.Spec.NodeName
+
 	pv, err := t.findVolume(ctx)
 	if err != nil {
 		return err
@@ -45,6 +47,7 @@ func (t *test) gather(ctx context.Context, node *v1.Node) error {
 	}
 	t.seen.sort = classfence.SortOf(pv)
 	t.Step("The volume stands for the %s of this class", t.seen.sort)
+
 	writer := newSession(ctx, func(ctx context.Context, in io.Reader, out io.Writer) error {
 		return t.connection.Exec(ctx, pod, containerName, command, in, out)
 	})
@@ -53,8 +56,10 @@ func (t *test) gather(ctx context.Context, node *v1.Node) error {
 	if err != nil {
 		return err
 	}
+
+	// A failure is stored at once, in case the command is killed. conclude stores it again, and reports an error.
 	if outcome, _ := judge(t.seen); outcome == classfence.Failed {
-		_ = t.store(ctx) // in case the command is killed; conclude does it again, and reports an error
+		_ = t.store(ctx)
 	}
 	return t.readElsewhere(ctx)
 }
@@ -64,9 +69,11 @@ func (t *test) fenceWriter(ctx context.Context, writer *session, pv *v1.Persiste
 	if err := t.awaitWrite(ctx, writer, writesBefore); err != nil {
 		return err
 	}
-	if t.seen.before = t.seen.last; !works(t.seen.before) {
+	t.seen.before = t.seen.last
+	if !works(t.seen.before) {
 		return fmt.Errorf("a write failed before the fence: %s", t.seen.before.Error)
 	}
+
 	t.Step("The writer on node %s has synced %d writes; setting the %s fence", t.record.Node, t.seen.before.Succeeded, t.kind)
 	if err := writer.whileAnswering(ctx, func(ctx context.Context) error { return t.setFence(ctx, pv) }); err != nil {
 		return err
@@ -75,20 +82,26 @@ func (t *test) fenceWriter(ctx context.Context, writer *session, pv *v1.Persiste
 	if err != nil {
 		return err
 	}
-	t.seen.atAck, t.seen.last = &atAck, atAck
+	t.seen.atAck = &atAck
+	t.seen.last = atAck
+
 	t.Step("The fence is acknowledged; no write after number %d may arrive", atAck.Begun)
 	watch, cancel := context.WithTimeout(ctx, min(hangsAfter, t.Timeout/2))
 	defer cancel()
 	err = t.awaitWrite(watch, writer, atAck.Begun+writesAfter)
-	if !errors.Is(err, statuscmd.ErrInterrupted) || ctx.Err() != nil {
+	timedOut := errors.Is(err, statuscmd.ErrInterrupted) && ctx.Err() == nil
+	if !timedOut {
 		return err
 	}
+
 	// Only a writer that still answers shows that its write hangs.
 	last, err := writer.ask()
-	if err == nil {
-		t.seen.last, t.seen.hangs = last, true
+	if err != nil {
+		return err
 	}
-	return err
+	t.seen.last = last
+	t.seen.hangs = true
+	return nil
 }
 
 func (t *test) setFence(ctx context.Context, pv *v1.PersistentVolume) error {
@@ -97,7 +110,8 @@ func (t *test) setFence(ctx context.Context, pv *v1.PersistentVolume) error {
 		return err
 	}
 	source := kube.CSISource(pv)
-	t.record.Attachment, t.record.Volume = va.Name, volume.UniqueName(source.Driver, volume.Handle(source.VolumeHandle))
+	t.record.Attachment = va.Name
+	t.record.Volume = volume.UniqueName(source.Driver, volume.Handle(source.VolumeHandle))
 	if err := t.closeNode(ctx, va); err != nil {
 		return err
 	}
@@ -114,7 +128,8 @@ func (t *test) awaitWrite(ctx context.Context, writer *session, number int64) er
 		if err != nil {
 			return statuscmd.Permanent(err)
 		}
-		if t.seen.last = r; max(r.Succeeded, r.Failed) < number {
+		t.seen.last = r
+		if max(r.Succeeded, r.Failed) < number {
 			return fmt.Errorf("write %d has not returned", r.Begun)
 		}
 		return nil
@@ -127,12 +142,18 @@ func (t *test) stopWriter(ctx context.Context) error {
 	t.Step("Of %d writes, number %d was the last to succeed; stopping the writer", t.seen.last.Begun, t.seen.last.Succeeded)
 	grace, cancel := context.WithTimeout(ctx, min(unmountGrace, t.Timeout))
 	defer cancel()
-	if t.removePod(grace, testpod.Writer) == nil && t.awaitUnmounted(grace) == nil {
+	err := t.removePod(grace, testpod.Writer)
+	if err == nil {
+		err = t.awaitUnmounted(grace)
+	}
+	if err == nil {
 		return errors.Join(t.unpin(ctx), t.liftNetworkFence(ctx))
 	}
 	if ctx.Err() != nil {
 		return statuscmd.ErrInterrupted
 	}
+
+	// The node may still have the mount, so only the fence keeps it from writing beside the reader.
 	if outcome, _ := judge(t.seen); outcome == classfence.Failed {
 		return errors.New("the writer's node can still write, so no other node may mount the volume")
 	}
@@ -140,10 +161,11 @@ func (t *test) stopWriter(ctx context.Context) error {
 	if err := t.recordStuckMount(ctx); err != nil {
 		return err
 	}
-	err := t.client.CoreV1().Pods(t.record.Namespace).Delete(ctx, t.record.podName(testpod.Writer), metav1.DeleteOptions{GracePeriodSeconds: new(int64)})
+	err = t.client.CoreV1().Pods(t.record.Namespace).Delete(ctx, t.record.podName(testpod.Writer), metav1.DeleteOptions{GracePeriodSeconds: new(int64)})
 	if ignoreNotFound(err) != nil {
 		return fmt.Errorf("deleting the writer by force: %w", err)
 	}
+
 	// kube-controller-manager notices within a minute that the attachment is gone.
 	if err := t.client.StorageV1().VolumeAttachments().Delete(ctx, t.record.Attachment, metav1.DeleteOptions{}); ignoreNotFound(err) != nil {
 		return fmt.Errorf("deleting VolumeAttachment %s: %w", t.record.Attachment, err)
@@ -156,7 +178,8 @@ func (t *test) recordStuckMount(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.record.Stuck, t.record.BootID = true, node.Status.NodeInfo.BootID
+	t.record.Stuck = true
+	t.record.BootID = node.Status.NodeInfo.BootID
 	return t.patchRecord(ctx, recordKey, t.record.encode())
 }
 
