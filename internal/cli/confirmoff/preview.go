@@ -25,7 +25,7 @@ func (c *confirmation) preview(ctx context.Context, node *v1.Node, taint v1.Tain
 	objects := &liveObjects{ctx: ctx, client: c.client}
 	reader := move.Reader{Objects: objects}
 	vetoes := reader.VetoesOn(pods, reader.FailureOf(node, c.clock.Now()))
-	unread := objects.err
+	vetoErr := objects.err // describeClaim clears it
 
 	c.printf("Pods on node %s that will be deleted by force: %d\n", c.node, len(pods))
 	for _, pod := range pods {
@@ -37,16 +37,18 @@ func (c *confirmation) preview(ctx context.Context, node *v1.Node, taint v1.Tain
 			c.printf("    %s\n", describeClaim(objects, pod, claim))
 		}
 	}
-	if unread != nil {
-		c.printf("! These pods could not be checked fully: %q\n", unread.Error())
+	if vetoErr != nil {
+		c.printf("! These pods could not be checked fully: %q\n", vetoErr.Error())
 	}
 
+	// Only a veto that protects data has a precaution, and those come first. The others were printed as warnings.
 	if len(vetoes) > 0 && vetoes[0].Precaution != "" {
 		return refuse(vetoes[0])
 	}
 	return nil
 }
 
+// refuse returns the error for a veto that protects data, with what the user must do first.
 func refuse(veto move.Veto) error {
 	precaution := veto.Precaution
 
@@ -95,11 +97,14 @@ func warnOf(pod *v1.Pod, vetoes []move.Veto) (warnings []string) {
 	return warnings
 }
 
+// describeClaim returns the preview's line for a claim of pod. A warning begins with "!".
 func describeClaim(objects *liveObjects, pod *v1.Pod, name string) string {
-	objects.err = nil
+	objects.err = nil // only the failed reads for this claim count
 	reader := move.Reader{Objects: objects}
 	claim := reader.Claim(types.NamespacedName{Namespace: pod.Namespace, Name: name})
-	switch risk := reader.DiskRiskOf(pod, claim, move.Mount{}); {
+	risk := reader.DiskRiskOf(pod, claim, move.Mount{})
+
+	switch {
 	case risk != move.NoDiskRisk:
 		return "! claim " + name + " is a shared disk: if its pods start on different nodes, they destroy its filesystem"
 	case objects.err != nil:
