@@ -30,9 +30,13 @@ func (c *Controller) process(ctx context.Context, it item) {
 		c.access.unblock(it)
 	}
 
+	// The controller is stopping, so an error is no failure of the item, and no worker would take a retry.
+	if ctx.Err() != nil {
+		return
+	}
+
 	var blocked *backoffError
 	switch {
-	case ctx.Err() != nil:
 	case err == nil && wanted:
 		c.queue.schedulePoll(it, first)
 	case err == nil:
