@@ -83,7 +83,9 @@ func (s *Supervisor) Problems() (problems []status.Problem) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, controller := range slices.Sorted(maps.Keys(s.features)) {
-		if features := s.features[controller]; !slices.ContainsFunc(features, func(name string) bool { return s.lacks[name] == "" }) {
+		features := s.features[controller]
+		anyRuns := slices.ContainsFunc(features, func(name string) bool { return s.lacks[name] == "" })
+		if !anyRuns {
 			problems = append(problems, status.Problem{
 				Code: status.ControllerUnavailable, Warning: true, Message: fmt.Sprintf("the %s does nothing, because %s", controller, s.lacks[features[0]]),
 				Remedy: "it starts by itself once that is installed; if it is not needed, remove it from --controllers (sidecar.controllers in the chart)",
@@ -116,19 +118,24 @@ func (s *Supervisor) Add(controller string, features ...Feature) (run func(conte
 // supervise starts and stops a feature until draining is closed or ctx ends.
 func (s *Supervisor) supervise(ctx context.Context, draining <-chan struct{}, f Feature) error {
 	var current Availability
-	stop, failed := func() {}, make(chan error, 1)
+	failed := make(chan error, 1)
+	stop := func() {}
 	defer func() { stop() }()
+
 	for {
-		changed, interval := s.driverChanged(), checkWhileOff
+		// The channel is taken first, so that a reconnect during the check leads to another check.
+		reconnected := s.driverChanged()
 		now, err := checkWithin(ctx, draining, f)
+
+		// A feature stays as it is unless a check has shown a change.
+		changed := now != current
 		switch {
 		case err != nil:
 			klog.FromContext(ctx).Info("Cannot check whether a feature is available, retrying", "reason", err.Error())
-		case now == current:
-		case now.Lacks != "":
+		case changed && now.Lacks != "":
 			klog.FromContext(ctx).Info("Feature is off until it becomes available", "reason", now.Lacks)
 			stop()
-		default:
+		case changed:
 			klog.FromContext(ctx).Info("Starting a feature", "variant", now.Variant)
 			stop()
 			stop = s.start(ctx, f, now.Variant, failed)
@@ -137,11 +144,13 @@ func (s *Supervisor) supervise(ctx context.Context, draining <-chan struct{}, f 
 			current = now
 			s.set(f.Name, now.Lacks)
 		}
+
+		interval := checkWhileOff
 		if err == nil && now.Lacks == "" {
 			interval = checkWhileOn
 		}
 		select {
-		case <-changed:
+		case <-reconnected:
 		case <-time.After(interval):
 		case err := <-failed:
 			return fmt.Errorf("running %s: %w", f.Name, err)
@@ -183,7 +192,8 @@ func (s *Supervisor) start(ctx context.Context, f Feature, variant string, faile
 	return sync.OnceFunc(func() {
 		defer cancel()
 		close(stopping)
-		defer time.AfterFunc(s.grace, cancel).Stop()
+		deadline := time.AfterFunc(s.grace, cancel)
+		defer deadline.Stop()
 		<-stopped
 	})
 }
