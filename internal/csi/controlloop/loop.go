@@ -133,11 +133,13 @@ func (l *Loop) Run(ctx context.Context, stop <-chan struct{}, reconcile func(ctx
 	return nil
 }
 
+// process reconciles a key, and schedules its next reconcile by the result.
 func (l *Loop) process(ctx context.Context, key string, reconcile func(context.Context, string) error) {
 	l.mu.Lock()
 	l.woken.Delete(key)
 	l.active.Insert(key)
 	l.mu.Unlock()
+
 	logger := klog.FromContext(ctx).WithValues("key", key)
 	err := runner.Recover(logger, l.cfg.Panics, func() error { return reconcile(klog.NewContext(ctx, logger), key) })
 	later, requeued := errors.AsType[requeue](err)
@@ -151,8 +153,13 @@ func (l *Loop) process(ctx context.Context, key string, reconcile func(context.C
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.active.Delete(key)
+
+	// Wake has queued the key again during the reconcile. A delay would postpone the change that woke it.
+	if l.woken.Has(key) {
+		return
+	}
+
 	switch {
-	case l.woken.Has(key):
 	case requeued:
 		l.queue.Forget(key)
 		l.queue.Fail(key, func(int) time.Duration { return later.after })
