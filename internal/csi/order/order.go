@@ -114,6 +114,7 @@ func (t *Table) Begin(call Call) (end func(), busy *Busy) {
 			return nil, busy
 		}
 	}
+
 	begun := &running{Call: call}
 	for _, h := range call.Volumes {
 		e := t.volumes[h]
@@ -129,6 +130,7 @@ func (t *Table) Begin(call Call) (end func(), busy *Busy) {
 		delete(e.since, limited{call.Kind, call.Node})
 		e.running = append(e.running, begun)
 	}
+
 	return sync.OnceFunc(func() {
 		for _, wake := range t.remove(begun) {
 			wake()
@@ -147,15 +149,19 @@ func (t *Table) refuse(call Call, h volume.Handle) *Busy {
 		return nil
 	}
 	busy := &Busy{Volume: h, With: e.running[at].Kind}
+
+	// A call with a limit begins regardless once that much time has passed since its first refusal.
 	if limit, ok := t.limits[call.Kind]; ok {
 		key := limited{call.Kind, call.Node}
 		if e.since[key].IsZero() {
 			e.since[key] = time.Now()
 		}
-		if busy.Left = limit - time.Since(e.since[key]); busy.Left <= 0 {
+		busy.Left = limit - time.Since(e.since[key])
+		if busy.Left <= 0 {
 			return nil
 		}
 	}
+
 	e.running[at].waiters = append(e.running[at].waiters, call.Wake)
 	return busy
 }
