@@ -29,7 +29,8 @@ type Request struct {
 	} `json:"cidrs"`
 }
 
-// Services are those that the driver of this name has with a Server, and say that it fences.
+// Services returns the gRPC services of a driver that fences with s. Its identity has the given name, and the
+// capability NETWORK_FENCE.
 func Services(name string, s Server) []*grpc.ServiceDesc {
 	acknowledged := func(do func(context.Context, Request) error) func(context.Context, proto.Message) (proto.Message, error) {
 		return func(ctx context.Context, m proto.Message) (proto.Message, error) {
@@ -40,6 +41,7 @@ func Services(name string, s Server) []*grpc.ServiceDesc {
 			return &emptypb.Empty{}, do(ctx, r)
 		}
 	}
+
 	list := func(ctx context.Context, m proto.Message) (proto.Message, error) {
 		r, err := read(m)
 		if err != nil {
@@ -52,8 +54,10 @@ func Services(name string, s Server) []*grpc.ServiceDesc {
 		}
 		return raw(reply), err
 	}
+
 	// Type NETWORK_FENCE in the field network_fence of a capability.
-	capabilities, identity := raw(field(nil, 1, field(nil, 3, []byte{1 << 3, 1}))), raw(field(nil, 1, []byte(name)))
+	capabilities := raw(field(nil, 1, field(nil, 3, []byte{1 << 3, 1})))
+	identity := raw(field(nil, 1, []byte(name)))
 	return []*grpc.ServiceDesc{
 		{ServiceName: FenceService, HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{
 			method(FenceService, FenceMethod, acknowledged(s.Fence)), method(FenceService, UnfenceMethod, acknowledged(s.Unfence)),
@@ -66,7 +70,7 @@ func Services(name string, s Server) []*grpc.ServiceDesc {
 	}
 }
 
-// method is one that answers by do.
+// method describes a unary gRPC method that decodes its request and passes it to do.
 func method(service, name string, do func(context.Context, proto.Message) (proto.Message, error)) grpc.MethodDesc {
 	handle := func(ctx context.Context, request any) (any, error) { return do(ctx, request.(proto.Message)) }
 	return grpc.MethodDesc{MethodName: name, Handler: func(srv any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
@@ -95,7 +99,7 @@ func read(m proto.Message) (r Request, err error) {
 	return r, nil
 }
 
-// field appends one whose value has a length.
+// field appends a length-delimited protobuf field, such as a string or a message, to b.
 func field(b []byte, num protowire.Number, value []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, num, protowire.BytesType), value)
 }
