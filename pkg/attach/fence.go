@@ -125,16 +125,19 @@ func (c *Controller) fenceLocked(ctx context.Context, lock *keyLock, va *storage
 	getCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	live, err := c.cfg.Client.StorageV1().VolumeAttachments().Get(getCtx, va.Name, metav1.GetOptions{})
-	switch {
-	case apierrors.IsNotFound(err):
-		// The VolumeAttachment is gone, but the fence still needs the driver's acknowledgement.
-	case err != nil:
+	gone := apierrors.IsNotFound(err)
+	if err != nil && !gone {
 		return fmt.Errorf("reading it before the fence: %w", err)
-	case live.UID != va.UID:
-		return errors.New("it was deleted and recreated; the new one is not fenced")
-	case !volume.Fenced(live):
-		return errors.New("it has no fence record, so it could be published again at once")
-	default:
+	}
+
+	// If the VolumeAttachment is gone, there is nothing to check, but the fence still needs the driver's acknowledgement.
+	if !gone {
+		if live.UID != va.UID {
+			return errors.New("it was deleted and recreated; the new one is not fenced")
+		}
+		if !volume.Fenced(live) {
+			return errors.New("it has no fence record, so it could be published again at once")
+		}
 		c.ledger.observeWrite(live)
 		va = live
 	}

@@ -43,8 +43,11 @@ func (c *Controller) onAttachment(va *storagev1.VolumeAttachment) {
 	}
 
 	_, key, resolved, ok := c.ledger.lookup(va.UID)
+	if !ok {
+		return // the VolumeAttachment is gone, and onAttachmentGone queues what is left to do
+	}
+
 	switch {
-	case !ok:
 	case resolved:
 		c.enqueue(item{key: key}, fresh)
 	case fresh || c.cfg.Trivial:

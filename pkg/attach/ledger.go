@@ -199,12 +199,14 @@ func (l *ledger) observe(va *storagev1.VolumeAttachment, res resolution) (fresh,
 		e.unreferencedAt = time.Time{}
 	}
 
-	switch {
-	case !r.resolved || r.intent:
-	case slices.Contains(va.Finalizers, l.finalizer):
-		l.inherit(r, res.exclusive || !res.ok)
-	case uncertainCalls(va).Unpublish: // the previous leader was waiting for a late unpublish
-		l.entry(r.key).late.extend(Late{Unpublish: true}, l.holdOffUntil)
+	// Without an intent in the ledger, our finalizer or an uncertain call is from another process, such as the previous leader.
+	if r.resolved && !r.intent {
+		switch {
+		case slices.Contains(va.Finalizers, l.finalizer):
+			l.inherit(r, res.exclusive || !res.ok)
+		case uncertainCalls(va).Unpublish: // the previous leader was waiting for a late unpublish
+			l.entry(r.key).late.extend(Late{Unpublish: true}, l.holdOffUntil)
+		}
 	}
 
 	r.durable = slices.Contains(r.va.Finalizers, l.finalizer)

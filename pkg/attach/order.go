@@ -65,9 +65,12 @@ func (c *Controller) Use(h volume.Handle) (use Use) {
 // beginInOrder orders the call of a step with those of other controllers. A refused item is queued again when the
 // other call ends.
 func (c *Controller) beginInOrder(ctx context.Context, q *queue, it item, s step) (end func(), busy *order.Busy) {
+	if c.cfg.Order == nil {
+		return func() {}, nil // there are no calls of other controllers to wait for
+	}
+
 	call := order.Call{Volumes: []volume.Handle{s.key.Handle}, Node: s.key.Node, Wake: func() { q.Add(it) }}
 	switch {
-	case c.cfg.Order == nil:
 	case s.Kind == Unpublish && c.failsOver(s):
 		// An ordinary unpublish would wait for a snapshot or a clone of the volume, and the pod would stay down as long.
 		call.Kind = order.Fence

@@ -313,13 +313,16 @@ func (v View) mayBreakTie(wanted []Ref) bool {
 func decideCommit(v View, wanted []Ref) Action {
 	wait := Action{Kind: Nothing}
 	for _, r := range wanted {
+		if r.Intent && r.Committed {
+			// The uncertain call can no longer take effect, so its annotation is removed.
+			if r.Doubted && !v.Late.Publish {
+				return Action{Kind: Commit, UID: r.UID}
+			}
+			continue // this one is in sync
+		}
+
 		other, blocked := v.blocker(r.Exclusive)
 		switch {
-		case r.Intent && r.Committed && r.Doubted && !v.Late.Publish:
-			// The uncertain call can no longer take effect, so its annotation is removed.
-			return Action{Kind: Commit, UID: r.UID}
-		case r.Intent && r.Committed:
-			// This one is in sync.
 		case !r.Intent && v.Held:
 			wait = Action{Kind: AwaitNode, UID: r.UID}
 		case blocked:
