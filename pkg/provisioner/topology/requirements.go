@@ -48,22 +48,24 @@ func (b *Builder) forSelectedNode(allowed []v1.TopologySelectorTerm, permitted [
 	}
 
 	here := SegmentOf(labels)
+
+	// The allowedTopologies of the class decide, if they name any segment.
 	requisite := permitted
-	switch {
-	case len(permitted) > 0:
-		// The class decides.
-	case b.cfg.Strict:
-		requisite = []Segment{here}
-	case len(allowed) > 0:
-		// All terms are empty, so there is nothing to require.
-		return nil, nil
-	default:
-		nodes, err := b.driverNodes()
-		if err != nil {
-			return nil, err
+	if len(permitted) == 0 {
+		switch {
+		case b.cfg.Strict:
+			requisite = []Segment{here}
+		case len(allowed) > 0:
+			// All terms are empty, so there is nothing to require.
+			return nil, nil
+		default:
+			nodes, err := b.driverNodes()
+			if err != nil {
+				return nil, err
+			}
+			// Add the selected node's own segment, because its labels may have changed since it was read.
+			requisite = distinct(append(segmentsBy(keys, nodes), here))
 		}
-		// Add the selected node's own segment, because its labels may have changed since it was read.
-		requisite = distinct(append(segmentsBy(keys, nodes), here))
 	}
 
 	first := slices.IndexFunc(requisite, func(s Segment) bool { return within(labels, s) })
