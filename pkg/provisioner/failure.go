@@ -41,32 +41,32 @@ func (ctrl *ProvisionController) handleFailure(ctx context.Context, options Volu
 		state = ProvisioningNoChange
 	}
 
+	// A call that has changed nothing leaves the claim in the phase of the call before it.
 	if state != ProvisioningNoChange {
 		// There may be less capacity than was published.
 		ctrl.onChange(&v1.PersistentVolume{Spec: v1.PersistentVolumeSpec{StorageClassName: ClassName(claim)}})
-	}
 
-	switch state {
-	case ProvisioningFinished:
-		ctrl.endOperation(claim.UID)
-	case ProvisioningNoChange:
-	case ProvisioningReschedule:
-		// If an earlier call may have created the volume, ending the operation would leak it.
-		if durable, ok := ctrl.provisioner.(DurableProvisioner); ok && durable.BegunAs(claim.UID) != "" {
-			ctrl.setPhase(claim, uncertain, nil)
-		} else {
+		switch state {
+		case ProvisioningFinished:
 			ctrl.endOperation(claim.UID)
-		}
+		case ProvisioningReschedule:
+			// If an earlier call may have created the volume, ending the operation would leak it.
+			if durable, ok := ctrl.provisioner.(DurableProvisioner); ok && durable.BegunAs(claim.UID) != "" {
+				ctrl.setPhase(claim, uncertain, nil)
+			} else {
+				ctrl.endOperation(claim.UID)
+			}
 
-		if failed := ctrl.reschedule(ctx, claim); failed != nil {
-			err = errors.Join(err, failed)
-		} else {
-			err = waiting.Errorf("%w", err) // The claim now waits for the scheduler.
+			if failed := ctrl.reschedule(ctx, claim); failed != nil {
+				err = errors.Join(err, failed)
+			} else {
+				err = waiting.Errorf("%w", err) // The claim now waits for the scheduler.
+			}
+		default:
+			// The state is ProvisioningInBackground or unknown, so the volume may exist. It would leak if the
+			// claim were deleted and the call were not repeated.
+			ctrl.setPhase(claim, uncertain, nil)
 		}
-	default:
-		// The state is ProvisioningInBackground or unknown, so the volume may exist. It would leak if the
-		// claim were deleted and the call were not repeated.
-		ctrl.setPhase(claim, uncertain, nil)
 	}
 
 	ctrl.claimRecords.update(claim.UID, func(r *claimRecord) { r.provisionFailures++ })
