@@ -92,12 +92,14 @@ func (c *Controller) reportDrivers(ctx context.Context, all []*storagev1.CSIDriv
 		return // the list may be incomplete
 	}
 	for _, driver := range all {
-		switch sidecars := c.cfg.Leases.sidecarsOf(driver.Name); {
-		case !c.cfg.Drivers.Has(driver.Name):
-		case len(sidecars) > 0:
+		if !c.cfg.Drivers.Has(driver.Name) {
+			continue // --drivers leaves it out, so neither event would be true
+		}
+
+		if sidecars := c.cfg.Leases.sidecarsOf(driver.Name); len(sidecars) > 0 {
 			c.report(ctx, driver, v1.EventTypeNormal, ReasonDriverLeftToSidecar,
 				"ha-sidecar cluster leaves the pods of this driver to the ha-sidecar beside it, in namespace "+sidecars[0].namespace)
-		default:
+		} else {
 			c.report(ctx, driver, v1.EventTypeNormal, ReasonDriverCovered, "ha-sidecar cluster watches the volumes of this driver, with --failover-mode="+c.cfg.Mode)
 		}
 	}
