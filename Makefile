@@ -23,7 +23,7 @@ COSIGN := 3.0.4
 MOTO := 5.1.22
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
-CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage alerts failures bench-failover bench-nodes bench-placements bench-ordinary bench-monitor demo-real test-real test-lifecycle test-chaos bench-power bench-three-machines bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
+CHECKED_GOAL := $(firstword $(filter demo recording test test-all unit smoke integration e2e faults compat outage alerts failures bench-failover bench-ordinary bench-monitor demo-real test-real test-lifecycle test-chaos bench-power bench-three-machines bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-ceph-kernel test-iscsi,$(MAKECMDGOALS)))
 ifneq ($(CHECKED_GOAL),)
 MISSING := $(shell GO=$(GO) MICROMAMBA='$(MICROMAMBA)' RACE='$(RACE)' ./hack/needs.sh $(CHECKED_GOAL) $(SCENARIO))
 ifneq ($(MISSING),)
@@ -324,16 +324,8 @@ test-kernel: $(BIN)/kernels/complete $(BIN)/ha-sidecar $(BIN)/kernel ## The node
 
 ##@ Benchmarks
 .PHONY: bench-failover
-bench-failover: $(RIG) $(BIN)/benchfailover ## Measure failovers against kube-controller-manager's floor, 6 min (root, /dev/fuse)
-	@$(BIN)/benchfailover --out bench-out
-
-.PHONY: bench-nodes
-bench-nodes: $(RIG) $(BIN)/csi-attacher $(BIN)/benchfailover ## Measure failovers off nodes that are powered off, or lose volumes, 2 h (root, /dev/fuse); ARGS="--node-runs=20" measures a part
-	@$(BIN)/benchfailover --out bench-out/nodes --failovers=0 --volumes=0 $(or $(ARGS),--node-runs=20 --node-volumes=100,1000 --default-runs=10 --mixed-runs=10 --monitored-runs=20)
-
-.PHONY: bench-placements
-bench-placements: $(RIG) $(BIN)/benchfailover ## Measure failovers off one of three nodes that takes a replica or its connection with it, 45 min (root, /dev/fuse); ARGS="--placement-runs=1 --placement-parallel=2" is shorter
-	@$(BIN)/benchfailover --out bench-out/placements --failovers=0 --volumes=0 --placement-runs=3 $(ARGS)
+bench-failover: $(RIG) $(BIN)/benchfailover ## Measure failovers from a lost path, and off a node with 1,000 volumes (root, /dev/fuse)
+	@$(BIN)/benchfailover --out bench-out/failover $(or $(ARGS),--monitored-runs=10 --node-volumes=1000)
 
 # The last commit that has client-go's timers for a dead connection, and whose standby observes nothing.
 ORDINARY_RELEASE := $(filter $(BIN)/released/f4d77c78%,$(RELEASED))

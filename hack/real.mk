@@ -99,7 +99,7 @@ test-chaos: kubelet $(REAL_RIG) ## 20 random faults under PostgreSQL on real kub
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run RandomFaults ./test/suites/durability $(TESTFLAGS)
 
 .PHONY: bench-power
-bench-power: newest-kubelet $(REAL_RIG) $(POWER_RIG) ## Measure 10 failovers of PostgreSQL in each case, 2 h; CASES='hung|exited|off|silent|quick-status|short-lease|leader' TESTFLAGS="-runs=3 -parallel=2" (root, Debian)
+bench-power: newest-kubelet $(REAL_RIG) $(POWER_RIG) ## Measure 10 failovers of PostgreSQL in each case, 2 h; CASES='hung|exited|off|silent|quick-status|short-lease' TESTFLAGS="-runs=3 -parallel=2" (root, Debian)
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 6h -run 'TimeToTheNextCommit/($(CASES))' ./test/suites/durability $(TESTFLAGS)
 
 .PHONY: bench-three-machines

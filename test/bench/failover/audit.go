@@ -17,7 +17,6 @@ import (
 )
 
 const (
-	nodeUser = "system:node:"
 	// controllerUser writes that a node has stopped responding.
 	controllerUser = "system:serviceaccount:kube-system:node-controller"
 	sidecarUser    = "system:serviceaccount:" + rig.SidecarNamespace + ":"
@@ -31,8 +30,8 @@ type request struct {
 	received, done time.Time
 }
 
-// auditLog holds the relevant accepted writes in order of arrival, by keys such as "patch pods/status
-// db-0".
+// auditLog holds the relevant accepted writes in order of arrival, by keys such as
+// "create pods/eviction db-0".
 type auditLog map[string][]request
 
 // auditEvent is what is read of a line of the log.
@@ -86,7 +85,6 @@ func readAudit(r io.Reader) (auditLog, error) {
 
 // The writes that matter.
 const (
-	podStatus        = "patch pods/status "
 	podEviction      = "create pods/eviction "
 	podDelete        = "delete pods/ "
 	nodeStatus       = "update nodes/status "
@@ -105,7 +103,7 @@ func (e *auditEvent) key() string {
 
 	action := e.Verb + " " + e.ObjectRef.Resource + "/" + e.ObjectRef.Subresource + " "
 	switch action {
-	case podStatus, podEviction, podDelete, nodeStatus, nodeSpec, attachmentStatus:
+	case podEviction, podDelete, nodeStatus, nodeSpec, attachmentStatus:
 		return action + e.ObjectRef.Name
 	}
 	return ""
@@ -126,29 +124,23 @@ func (l auditLog) samples(observations []observation) ([]Sample, error) {
 
 // sample finds the requests of a move.
 func (l auditLog) sample(s observation) (Sample, error) {
-	sample := Sample{Pod: s.pod, From: s.from, To: s.to}
-	from, failed := s.begun, !s.abnormal.IsZero()
-	status, reporter := podStatus+s.pod, nodeUser+s.from
-	// The administrator evicts in a drain, and the sidecar in a failover.
-	byRight := func(user string) bool { return strings.HasPrefix(user, sidecarUser) == failed }
-	first := []string{podEviction + s.pod, podDelete + s.pod}
-	if s.decider != "" {
-		sample.Off, sample.Wrote = s.begun, s.wrote
-		status, reporter = nodeStatus+s.from, controllerUser
-		byRight = func(user string) bool { return strings.HasPrefix(user, s.decider) }
-		if !s.evicted {
-			first = []string{nodeSpec + s.from}
-		}
-	}
-	if failed {
-		signal, ok := stored(l[status], s.abnormal, func(user string) bool { return user == reporter })
+	sample := Sample{Pod: s.pod, From: s.from, To: s.to, Off: s.begun, Wrote: s.wrote}
+
+	from := s.begun
+	if !s.givenUp.IsZero() {
+		signal, ok := stored(l[nodeStatus+s.from], s.givenUp, func(user string) bool { return user == controllerUser })
 		if !ok {
 			return sample, errors.New("the audit log has no status that reports the failure")
 		}
-		sample.Signal, from = &signal, signal
-	} else if s.decider == "" {
-		sample.Asked = &s.begun
+		sample.Signal = &signal
+		from = signal
 	}
+
+	first := []string{nodeSpec + s.from}
+	if s.evicted {
+		first = []string{podEviction + s.pod, podDelete + s.pod}
+	}
+	byRight := func(user string) bool { return strings.HasPrefix(user, s.decider) }
 	for _, key := range first {
 		for _, r := range l[key] {
 			if byRight(r.user) && !r.received.Before(from) && (sample.Accepted.IsZero() || r.done.Before(sample.Accepted)) {
@@ -159,6 +151,7 @@ func (l auditLog) sample(s observation) (Sample, error) {
 	if sample.Accepted.IsZero() {
 		return sample, errors.New("the audit log has no eviction, no deletion and no taint")
 	}
+
 	var ok bool
 	sample.Attached, ok = stored(l[attachmentStatus+s.attachment], s.attached, func(user string) bool { return strings.HasPrefix(user, sidecarUser) })
 	if !ok || sample.Attached.Before(sample.Accepted) {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -38,11 +39,9 @@ func logOf(t *testing.T, lines ...string) auditLog {
 	return log
 }
 
-// failover is a log with a whole failover of db-0 and what surrounds it.
-var failover = []string{
+// lostPath is a log with a whole failover of db-0 and what surrounds it.
+var lostPath = []string{
 	line(sidecar, "create pods eviction db-0", 201, 10, 12),   // of an earlier failover
-	line(node, "patch pods status db-0", 200, 50, 55),         // the pod runs
-	line(node, "patch pods status db-0", 200, 100, 105),       // its volume fails
 	line(sidecar, "create pods eviction db-0", 429, 200, 201), // refused
 	line(admin, "create pods eviction db-0", 201, 202, 203),   // by another user
 	line(sidecar, "create pods eviction db-0", 201, 210, 220),
@@ -67,8 +66,10 @@ var poweredOff = []string{
 func TestSample(t *testing.T) {
 	seen := observation{
 		pod: "db-0", from: "node-1", to: "node-2", attachment: "va",
-		begun: at(90), abnormal: at(106), attached: at(411),
+		decider: sidecarUser, begun: at(90), attached: at(411),
 	}
+	evicted := func(s *observation) { s.evicted = true }
+	givenUp := func(s *observation) { s.givenUp = at(106) }
 	signal := func(ms int) *time.Time { t := at(ms); return &t }
 	for _, tc := range []struct {
 		name   string
@@ -77,47 +78,38 @@ func TestSample(t *testing.T) {
 		want   Sample
 		fails  string
 	}{
-		{name: "a failover", lines: failover, want: Sample{Signal: signal(105), Accepted: at(220), Attached: at(410)}},
 		{
-			name: "the watches were told before the responses were complete", lines: failover,
-			change: func(s *observation) { s.abnormal, s.attached = at(103), at(404) },
-			want:   Sample{Signal: signal(103), Accepted: at(220), Attached: at(404)},
+			name: "a path is lost", lines: lostPath, change: func(s *observation) { s.evicted, s.wrote = true, at(500) },
+			want: Sample{Off: at(90), Accepted: at(220), Attached: at(410), Wrote: at(500)},
 		},
 		{
-			name: "a drain is the administrator's", lines: failover,
-			change: func(s *observation) { s.abnormal = time.Time{} },
-			want:   Sample{Asked: signal(90), Accepted: at(203), Attached: at(410)},
+			name: "a deletion before the eviction", change: evicted, want: Sample{Off: at(90), Accepted: at(208), Attached: at(410)},
+			lines: append([]string{line(sidecar, "delete pods - db-0", 200, 206, 208)}, lostPath...),
+		},
+		{name: "no eviction", lines: slices.Concat(lostPath[:3], lostPath[5:]), change: evicted, fails: "no eviction"},
+		{name: "no attachment", lines: lostPath[:6], change: evicted, fails: "no attachment"},
+		{
+			name: "an attachment before the eviction", lines: lostPath, fails: "no attachment",
+			change: func(s *observation) { s.evicted, s.attached = true, at(150) },
 		},
 		{
-			name: "a deletion before the eviction", want: Sample{Signal: signal(105), Accepted: at(208), Attached: at(410)},
-			lines: append([]string{line(sidecar, "delete pods - db-0", 200, 206, 208)}, failover...),
-		},
-		{name: "no signal", lines: failover[3:], fails: "no status"},
-		{name: "no eviction", lines: append(append([]string{}, failover[:5]...), failover[7:]...), fails: "no eviction"},
-		{name: "no attachment", lines: failover[:8], fails: "no attachment"},
-		{
-			name: "an attachment before the eviction", lines: failover, fails: "no attachment",
-			change: func(s *observation) { s.attached = at(150) },
-		},
-		{
-			name: "a node is powered off", lines: poweredOff, change: func(s *observation) { s.decider = sidecarUser },
+			name: "a node is powered off", lines: poweredOff, change: givenUp,
 			want: Sample{Signal: signal(105), Off: at(90), Accepted: at(125), Attached: at(410)},
 		},
 		{
-			name: "a script moves its pod", lines: poweredOff, change: func(s *observation) { s.decider = scriptUser },
-			want: Sample{Signal: signal(105), Off: at(90), Accepted: at(135), Attached: at(410)},
+			name: "the watches were told before the responses were complete", lines: poweredOff,
+			change: func(s *observation) { s.givenUp, s.attached = at(103), at(404) },
+			want:   Sample{Signal: signal(103), Off: at(90), Accepted: at(125), Attached: at(404)},
 		},
 		{
-			name: "a node has failed by its Lease", lines: poweredOff[1:],
-			change: func(s *observation) { s.decider, s.abnormal, s.wrote = sidecarUser, time.Time{}, at(500) },
-			want:   Sample{Off: at(90), Accepted: at(125), Attached: at(410), Wrote: at(500)},
+			name: "a script moves its pod", lines: poweredOff, change: func(s *observation) { s.givenUp, s.decider = at(106), scriptUser },
+			want: Sample{Signal: signal(105), Off: at(90), Accepted: at(135), Attached: at(410)},
 		},
+		{name: "no signal", lines: poweredOff[1:], change: givenUp, fails: "no status"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			s := seen
-			if tc.change != nil {
-				tc.change(&s)
-			}
+			tc.change(&s)
 			got, err := logOf(t, tc.lines...).samples([]observation{s})
 			if tc.fails != "" {
 				if err == nil || !strings.Contains(err.Error(), tc.fails) {
@@ -138,20 +130,20 @@ func TestSample(t *testing.T) {
 
 func TestReadAudit(t *testing.T) {
 	log := logOf(t,
-		line(node, "patch pods status b", 200, 30, 31),
-		line(node, "patch pods status b", 200, 10, 40),
-		line(node, "patch pods status b", 409, 20, 21),
+		line(node, "update nodes status b", 200, 30, 31),
+		line(node, "update nodes status b", 200, 10, 40),
+		line(node, "update nodes status b", 409, 20, 21),
 		line(node, "get pods - b", 200, 20, 21),
 		`{"stage":"ResponseComplete","verb":"patch","requestURI":"/api/v1/nodes/a?dryRun=All",`+
 			`"objectRef":{"resource":"nodes","name":"a"},"responseStatus":{"code":200}}`,
 		`{"stage":"ResponseStarted","verb":"patch"}`,
 		`{"stage":"ResponseComplete","verb":"get","responseStatus":{"code":200}}`,
 	)
-	want := auditLog{podStatus + "b": {{node, at(10), at(40)}, {node, at(30), at(31)}}}
+	want := auditLog{nodeStatus + "b": {{node, at(10), at(40)}, {node, at(30), at(31)}}}
 	if diff := cmp.Diff(want, log, cmp.AllowUnexported(request{})); diff != "" {
 		t.Errorf("want -, got +\n%s", diff)
 	}
-	if _, err := readAudit(strings.NewReader(line(node, "patch pods status b", 200, 1, 2)[:40])); err == nil {
+	if _, err := readAudit(strings.NewReader(line(node, "update nodes status b", 200, 1, 2)[:40])); err == nil {
 		t.Error("a log that was cut off is taken for whole")
 	}
 }

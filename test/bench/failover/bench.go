@@ -11,29 +11,16 @@ import (
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
-	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"
 )
 
-const (
-	// confirmAfter is how old a report must be before it is acted on.
-	confirmAfter = time.Second
-	// setupWorkers bounds the concurrency of the set-up.
-	setupWorkers = 10
-)
-
-// values of the chart that both worlds share.
-func values(more ...string) []string {
-	return append([]string{
-		"failover.mode=enforce", "failover.fence=detach", "failover.holdOff=1s", "health.confirmAfter=" + confirmAfter.String(),
-	}, more...)
-}
+// setupWorkers bounds the concurrency of the set-up.
+const setupWorkers = 10
 
 // bench is a world and its StatefulSets, each of one pod on one volume of the
 // same name.
@@ -130,12 +117,13 @@ func (b *bench) healPath(ctx context.Context, set, node string) error {
 	return b.Driver.HealPath(ctx, state.VolumeID(set), node)
 }
 
-// evict evicts a pod, as a node drain would.
-func (b *bench) evict(ctx context.Context, pod *v1.Pod) error {
-	return b.Client.PolicyV1().Evictions(rig.Namespace).Evict(ctx, &policyv1.Eviction{
-		ObjectMeta:    metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace},
-		DeleteOptions: metav1.NewPreconditionDeleteOptions(string(pod.UID)),
-	})
+// pods are those of all StatefulSets, in their order.
+func (b *bench) pods() []*v1.Pod {
+	var pods []*v1.Pod
+	for _, set := range b.sets {
+		pods = append(pods, b.pod(set))
+	}
+	return pods
 }
 
 // cordon cordons or uncordons a node, and waits for the watch event.
@@ -152,26 +140,20 @@ func (b *bench) cordon(ctx context.Context, node string, on bool) error {
 	})
 }
 
-// held reports whether the sidecar keeps pods off the node.
-func (b *bench) held(name string) bool {
-	node := b.Node(name)
-	return node == nil || slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == volume.HoldKey(rig.Driver) })
-}
-
 // observation is a move as seen by a watch, with enough detail to find its requests in the audit log.
 type observation struct {
 	pod, from, to string
-	// decider is the name prefix of the user that moves the pod off a powered-off node; empty for other
-	// moves.
+	// decider is the name prefix of the user that moves the pod.
 	decider string
 	// evicted: the node lost the path to the volume, and goes on running.
 	evicted bool
 	// attachment is the VolumeAttachment on the node to.
 	attachment string
 	begun      time.Time
-	// abnormal and attached are when a watch delivered the failure (zero for a drain) and the new
-	// attachment.
-	abnormal, attached time.Time
+	// givenUp is when a watch showed the node as unresponsive; zero for a lost path.
+	givenUp time.Time
+	// attached is when a watch delivered the new attachment.
+	attached time.Time
 	// wrote is when the pod wrote its first line there, where that was awaited.
 	wrote time.Time
 }

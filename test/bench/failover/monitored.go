@@ -14,6 +14,8 @@ import (
 const (
 	// monitoredNodes lose volumes, and their pods move to the spareNodes.
 	monitoredNodes = 10
+	// spareNodes never fail.
+	spareNodes = 2
 	// lostEvery is the time between two path losses. It is not a multiple of the monitor's interval.
 	lostEvery = 7 * time.Second
 	// evictedBar and wroteBar are how long it may take until the pod of a lost volume is
@@ -54,7 +56,7 @@ func monitoredPhase(runs int) phase {
 			return moved, nil, errors.Join(err, complete(world.Observer.Changes(), moved, false))
 		},
 		rows: []row{{what: "lost -> evicted", of: offToAccepted}, {what: "lost -> writes elsewhere", of: offToWrote}},
-		bars: func(failovers, _ []Sample) []Bar {
+		bars: func(failovers []Sample) []Bar {
 			return []Bar{
 				{What: fmt.Sprintf("monitored: p99 of lost -> evicted is at most %v", evictedBar), Limit: evictedBar.Seconds(), Seconds: statsOf(pick(failovers, offToAccepted)).P99},
 				{What: fmt.Sprintf("monitored: p99 of lost -> writes elsewhere is at most %v", wroteBar), Limit: wroteBar.Seconds(), Seconds: statsOf(pick(failovers, offToWrote)).P99},
@@ -76,4 +78,25 @@ func (b *bench) losePath(ctx context.Context, set string) (observation, error) {
 	s.decider, s.evicted = sidecarUser, true
 	s.wrote, err = b.AwaitFirstWrite(ctx, set, b.pod(set))
 	return s, errors.Join(err, b.healPath(ctx, set, old.Spec.NodeName))
+}
+
+// keepOn restricts a pod to some nodes, preferring the first.
+func keepOn(t *v1.PodTemplateSpec, nodes []*rig.Node) {
+	var names []string
+	for _, n := range nodes {
+		names = append(names, n.Name)
+	}
+	t.Spec.Affinity = rig.Prefer(names[0])
+	t.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution = &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{{
+		MatchExpressions: []v1.NodeSelectorRequirement{{Key: v1.LabelHostname, Operator: v1.NodeSelectorOpIn, Values: names}},
+	}}}
+}
+
+func sleepUntil(ctx context.Context, at time.Time) error {
+	select {
+	case <-time.After(time.Until(at)):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }

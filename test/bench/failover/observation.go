@@ -12,15 +12,11 @@ import (
 )
 
 // complete finds when the observer saw the two ends of each move.
-func complete(changes []rig.Change, observations []observation, failed bool) error {
-	// failures are by the name of the pod, or of the node that was powered off.
+func complete(changes []rig.Change, observations []observation, poweredOff bool) error {
+	// Both are by the name of the Node or the VolumeAttachment.
 	failures, attachments := map[string][]time.Time{}, map[string][]time.Time{}
 	for _, c := range changes {
 		switch now := c.New.(type) {
-		case *v1.Pod:
-			if old, _ := c.Old.(*v1.Pod); abnormal(now) && !abnormal(old) {
-				failures[now.Name] = append(failures[now.Name], c.At)
-			}
 		case *v1.Node:
 			if old, _ := c.Old.(*v1.Node); unreachable(now) && !unreachable(old) {
 				failures[now.Name] = append(failures[now.Name], c.At)
@@ -36,15 +32,11 @@ func complete(changes []rig.Change, observations []observation, failed bool) err
 		if s.attached = firstAfter(attachments[s.attachment], s.begun); s.attached.IsZero() {
 			return fmt.Errorf("pod %s: its volume was not seen attached to %s", s.pod, s.to)
 		}
-		if !failed {
+		if !poweredOff {
 			continue
 		}
-		what, name := "its volume", s.pod
-		if s.decider != "" {
-			what, name = s.from, s.from
-		}
-		if s.abnormal = firstAfter(failures[name], s.begun); s.abnormal.IsZero() || s.abnormal.After(s.attached) {
-			return fmt.Errorf("pod %s moved, but %s was not seen to fail", s.pod, what)
+		if s.givenUp = firstAfter(failures[s.from], s.begun); s.givenUp.IsZero() || s.givenUp.After(s.attached) {
+			return fmt.Errorf("pod %s moved, but %s was not seen to fail", s.pod, s.from)
 		}
 	}
 	return nil
@@ -57,19 +49,6 @@ func firstAfter(times []time.Time, from time.Time) time.Time {
 		}
 	}
 	return time.Time{}
-}
-
-// abnormal reports whether the pod's status lists an unhealthy volume.
-func abnormal(pod *v1.Pod) bool {
-	if pod == nil {
-		return false
-	}
-	for _, h := range pod.Status.VolumeHealth {
-		if len(h.HealthConditions) > 0 {
-			return true
-		}
-	}
-	return false
 }
 
 // unreachable reports whether kube-controller-manager has marked the node as unresponsive.

@@ -8,25 +8,17 @@ import (
 	"time"
 )
 
-const preamble = `Failovers on a real control plane. All times are by the API server's clock, from its audit log:
-  signal    the status of the pod that says its volume is inaccessible is stored
-  accepted  the first eviction or deletion of the pod is answered with success
-  attached  the VolumeAttachment on another node says attached
-  asked     a drain begins
-The floor is a drain in the same world: the same pods evicted from a cordoned node by an
-administrator, so that kube-controller-manager, the scheduler and the nodes have the same to do
-with no failure to detect. There the polling of kube-controller-manager's attach-detach
-controller takes most of the time. It runs with --kube-api-qps=200 instead of its default of 20.
-
-Where a node is powered off:
-  off       just before that, by the clock of this program, which is the same
-  signal    the status of the node that says it has stopped responding is stored
-  accepted  the taint that keeps pods off the node is answered with success: the first write about it
-  writes    the time in the first line that the pod writes elsewhere
+const preamble = `Failovers on a real control plane. The times of requests are from the API server's audit log.
 
 Where only the node monitors notice:
-  lost      just before the path to the volume is lost, by the same clock
+  lost      just before the path to the volume is lost
   evicted   the eviction of the pod is answered with success
+  writes    the time in the first line that the pod writes elsewhere
+
+Where a node is powered off:
+  signal    the status of the node that says it has stopped responding is stored
+  accepted  the taint that keeps pods off the node is answered with success: the first write about it
+  attached  the VolumeAttachment on another node says attached
 `
 
 // Result is failover.json.
@@ -34,8 +26,6 @@ type Result struct {
 	Started time.Time `json:"started"`
 	CPUs    int       `json:"cpus"`
 	Phases  []*Phase  `json:"phases"`
-	// Placements is empty without --placement-runs.
-	Placements Placements `json:"placements,omitzero"`
 }
 
 // Phase is what was measured in one world.
@@ -49,7 +39,7 @@ type Phase struct {
 	Rows       []Row    `json:"rows"`
 	Bars       []Bar    `json:"bars"`
 	Failovers  []Sample `json:"failovers"`
-	Drains     []Sample `json:"drains"`
+	Scripted   []Sample `json:"scripted"`
 }
 
 // Row is a line of the table.
@@ -66,34 +56,25 @@ type Bar struct {
 	Met     bool    `json:"met"`
 }
 
-// row is a line of a phase's table: a time of each failover, or of each move of the floor.
+// row is a line of a phase's table: a time of each failover, or of each of the script's moves.
 type row struct {
-	what  string
-	floor bool
-	of    func(Sample) time.Duration
+	what     string
+	scripted bool
+	of       func(Sample) time.Duration
 }
 
-var volumeRows = []row{
-	{what: "signal -> accepted", of: signalToAccepted},
-	{what: "  beyond the confirmation", of: beyondConfirmation},
-	{what: "signal -> attached elsewhere", of: signalToAttached},
-	{what: "  of which accepted -> attached", of: acceptedToAttached},
-	{what: "floor: asked -> accepted, drained", floor: true, of: askedToAccepted},
-	{what: "floor: accepted -> attached, drained", floor: true, of: acceptedToAttached},
-}
-
-func (p *Phase) summarize(rows []row, bars func(failovers, floor []Sample) []Bar) {
+func (p *Phase) summarize(rows []row, bars func(failovers []Sample) []Bar) {
 	for _, row := range rows {
 		samples := p.Failovers
-		if row.floor {
-			samples = p.Drains
+		if row.scripted {
+			samples = p.Scripted
 		}
 		p.Rows = append(p.Rows, Row{row.what, statsOf(pick(samples, row.of))})
 	}
 	if len(p.Failovers) == 0 || bars == nil {
 		return
 	}
-	p.Bars = bars(p.Failovers, p.Drains)
+	p.Bars = bars(p.Failovers)
 	for i := range p.Bars {
 		p.Bars[i].Met = p.Bars[i].Seconds <= p.Bars[i].Limit
 	}
@@ -113,7 +94,9 @@ func (r *Result) printBars(w io.Writer) {
 	for _, p := range r.Phases {
 		bars = append(bars, p.Bars...)
 	}
-	bars = append(bars, r.Placements.Bars...)
+	if len(bars) == 0 {
+		return
+	}
 
 	_, _ = fmt.Fprintf(w, "\nBars, on %d CPUs:\n", r.CPUs)
 	for _, b := range bars {

@@ -13,44 +13,29 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/results"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
-	"github.com/ha-sidecar/ha-sidecar/test/kit/testcluster"
 )
 
 type options struct {
-	out                string
-	failovers, volumes int
-	nodeRuns           int
-	nodeVolumes        string
-	nodePods           int
-	defaultRuns        int
-	mixedRuns          int
-	monitoredRuns      int
-	placements         placementOptions
+	out           string
+	nodeVolumes   string
+	nodePods      int
+	monitoredRuns int
 }
-
-// nodes of each world.
-const nodes = 5
 
 // phase is one world and what is measured in it.
 type phase struct {
 	name, title string
 	bound       time.Duration
 	config      rig.Config
-	// measure returns the failovers, and the moves of the floor.
-	measure func(context.Context, *rig.Rig) (failovers, floor []observation, err error)
+	// measure returns the failovers, and the script's moves.
+	measure func(context.Context, *rig.Rig) (failovers, scripted []observation, err error)
 	rows    []row
-	bars    func(failovers, floor []Sample) []Bar
+	bars    func(failovers []Sample) []Bar
 }
 
 func (o options) phases() (phases []phase, err error) {
-	if o.failovers > 0 {
-		phases = append(phases, sequencePhase(o.failovers))
-	}
-	if o.volumes > 0 {
-		phases = append(phases, burstPhase(o.volumes))
-	}
-	if o.nodeRuns > 0 {
-		phases = append(phases, nodePhase(o.nodeRuns))
+	if o.monitoredRuns > 0 {
+		phases = append(phases, monitoredPhase(o.monitoredRuns))
 	}
 	for _, field := range strings.FieldsFunc(o.nodeVolumes, func(r rune) bool { return r == ',' }) {
 		volumes, err := strconv.Atoi(field)
@@ -59,16 +44,8 @@ func (o options) phases() (phases []phase, err error) {
 		}
 		phases = append(phases, nodeVolumesPhase(volumes, o.nodePods, noLimits), nodeVolumesPhase(volumes, o.nodePods, defaultLimits))
 	}
-	if o.defaultRuns > 0 {
-		phases = append(phases,
-			defaultsPhase(o.defaultRuns, false, false, time.Minute), defaultsPhase(o.defaultRuns, true, false, 30*time.Second),
-			defaultsPhase(o.defaultRuns, false, true, 90*time.Second), defaultsPhase(o.defaultRuns, true, true, 75*time.Second))
-	}
-	if o.mixedRuns > 0 {
-		phases = append(phases, mixedPhase(o.mixedRuns))
-	}
-	if o.monitoredRuns > 0 {
-		phases = append(phases, monitoredPhase(o.monitoredRuns))
+	if len(phases) == 0 {
+		return nil, errors.New("give --monitored-runs or --node-volumes")
 	}
 	return phases, nil
 }
@@ -87,9 +64,7 @@ func run(ctx context.Context, o options) error {
 		return err
 	}
 
-	if len(phases) > 0 {
-		fmt.Print(preamble)
-	}
+	fmt.Print(preamble)
 	for _, p := range phases {
 		measured, failed := runPhase(ctx, out, p)
 		if failed != nil {
@@ -99,11 +74,6 @@ func run(ctx context.Context, o options) error {
 		}
 		measured.print(os.Stdout)
 		result.Phases = append(result.Phases, measured)
-	}
-
-	if err == nil && o.placements.runs > 0 {
-		result.Placements, err = measurePlacements(ctx, out, o.placements)
-		result.Placements.print(os.Stdout)
 	}
 
 	result.printBars(os.Stdout)
@@ -133,7 +103,7 @@ func runPhase(ctx context.Context, out string, p phase) (_ *Phase, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w; the logs are in %s", err, filepath.Join(dir, "logs"))
 	}
-	failovers, drains, err := p.measure(ctx, world)
+	failovers, scripted, err := p.measure(ctx, world)
 	measured.LoadAfter = load()
 	if err := errors.Join(err, world.Stop(), keepLogs(dir, logs)); err != nil {
 		return nil, err
@@ -145,8 +115,8 @@ func runPhase(ctx context.Context, out string, p phase) (_ *Phase, err error) {
 	if measured.Failovers, err = log.samples(failovers); err != nil {
 		return nil, fmt.Errorf("failovers: %w", err)
 	}
-	if measured.Drains, err = log.samples(drains); err != nil {
-		return nil, fmt.Errorf("drains: %w", err)
+	if measured.Scripted, err = log.samples(scripted); err != nil {
+		return nil, fmt.Errorf("the script's moves: %w", err)
 	}
 	measured.summarize(p.rows, p.bars)
 	return measured, nil
@@ -161,9 +131,6 @@ func keepLogs(dir, to string) error {
 func settings(c rig.Config) string {
 	all := append([]string{}, c.Values...)
 	all = append(append(append(all, c.SidecarArgs...), c.NodeArgs...), c.ClusterArgs...)
-	if c.FastControllers {
-		all = append(all, testcluster.FastControllers()...)
-	}
 	return strings.Join(all, " ")
 }
 

@@ -11,12 +11,10 @@ type Sample struct {
 	Pod  string `json:"pod"`
 	From string `json:"from"`
 	To   string `json:"to"`
-	// Signal is when the status that reports the failure was stored; nil for a drain.
+	// Signal is when the node's status said that it has stopped responding; nil for a lost path.
 	Signal *time.Time `json:"signal,omitempty"`
-	// Asked is when a drain began; nil for a failover.
-	Asked *time.Time `json:"asked,omitempty"`
-	// Off is when the node was powered off; zero if it was not.
-	Off time.Time `json:"off,omitzero"`
+	// Off is when the node was powered off, or the path was lost.
+	Off time.Time `json:"off"`
 	// Accepted is when the first eviction or deletion of the pod was, or the taint that
 	// keeps pods off a node that was powered off.
 	Accepted time.Time `json:"accepted"`
@@ -27,12 +25,6 @@ type Sample struct {
 }
 
 func signalToAccepted(s Sample) time.Duration { return s.Accepted.Sub(*s.Signal) }
-
-func beyondConfirmation(s Sample) time.Duration { return signalToAccepted(s) - confirmAfter }
-
-func signalToAttached(s Sample) time.Duration { return s.Attached.Sub(*s.Signal) }
-
-func askedToAccepted(s Sample) time.Duration { return s.Accepted.Sub(*s.Asked) }
 
 func acceptedToAttached(s Sample) time.Duration { return s.Attached.Sub(s.Accepted) }
 

@@ -30,41 +30,14 @@ func TestStats(t *testing.T) {
 	}
 }
 
-// sampleOf is a failover by its times in milliseconds.
-func sampleOf(signal, accepted, attached int) Sample {
-	s := at(signal)
-	return Sample{Signal: &s, Accepted: at(accepted), Attached: at(attached)}
-}
-
-func TestBurstBars(t *testing.T) {
-	for _, tc := range []struct {
-		name    string
-		samples []Sample
-		want    []float64
-		met     []bool
-	}{
-		{"one by one", []Sample{sampleOf(0, 1500, 0), sampleOf(900, 4900, 0)}, []float64{3, 3}, []bool{true, true}},
-		{"one pod is late", []Sample{sampleOf(0, 4500, 0), sampleOf(900, 3000, 0)}, []float64{3.5, 2.6}, []bool{false, true}},
-		{"the last is late", []Sample{sampleOf(0, 2000, 0), sampleOf(100, 4200, 0)}, []float64{3.1, 3.1}, []bool{false, false}},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			p := &Phase{Failovers: tc.samples}
-			p.summarize(volumeRows, burstBars)
-			for i, b := range p.Bars {
-				if b.Seconds != tc.want[i] || b.Met != tc.met[i] {
-					t.Errorf("%s: %+v, want %v s, met %t", b.What, b, tc.want[i], tc.met[i])
-				}
-			}
-		})
-	}
-}
-
-// measured is a result whose one bar is met by the slowest of its failovers, or
-// missed.
+// measured is a result of two lost paths. The later eviction comes after slowest milliseconds.
 func measured(slowest int) *Result {
-	asked := at(-20)
-	p := &Phase{Name: "sequence", Failovers: []Sample{sampleOf(0, 1040, 1800), sampleOf(0, slowest, 1900)}, Drains: []Sample{{Asked: &asked, Accepted: at(0), Attached: at(700)}}}
-	p.summarize(volumeRows, sequencePhase(2).bars)
+	p := &Phase{Name: "monitored", Failovers: []Sample{
+		{Off: at(0), Accepted: at(17000), Wrote: at(18500)},
+		{Off: at(0), Accepted: at(slowest), Wrote: at(32000)},
+	}}
+	monitored := monitoredPhase(2)
+	p.summarize(monitored.rows, monitored.bars)
 	return &Result{CPUs: 2, Phases: []*Phase{p}}
 }
 
@@ -73,8 +46,8 @@ func TestReport(t *testing.T) {
 		slowest  int
 		wantText string
 	}{
-		{1100, "  met     one at a time"},
-		{1101, "  NOT MET one at a time"},
+		{30000, "  met     monitored: p99 of lost -> evicted"},
+		{30001, "  NOT MET monitored: p99 of lost -> evicted"},
 	} {
 		var out bytes.Buffer
 		r := measured(tc.slowest)
@@ -83,14 +56,10 @@ func TestReport(t *testing.T) {
 		}
 	}
 	var out bytes.Buffer
-	measured(1090).Phases[0].print(&out)
+	measured(23000).Phases[0].print(&out)
 	for _, want := range []string{
-		"signal -> accepted                         2   1.040 s   1.090 s   1.090 s",
-		"beyond the confirmation                  2   0.040 s   0.090 s   0.090 s",
-		"signal -> attached elsewhere               2   1.800 s   1.900 s   1.900 s",
-		"of which accepted -> attached            2   0.760 s   0.810 s   0.810 s",
-		"floor: asked -> accepted, drained          1   0.020 s   0.020 s   0.020 s",
-		"floor: accepted -> attached, drained       1   0.700 s   0.700 s   0.700 s",
+		"lost -> evicted                            2  17.000 s  23.000 s  23.000 s",
+		"lost -> writes elsewhere                   2  18.500 s  32.000 s  32.000 s",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("no line %q in\n%s", want, &out)
@@ -99,7 +68,7 @@ func TestReport(t *testing.T) {
 }
 
 func TestSave(t *testing.T) {
-	path, want := filepath.Join(t.TempDir(), "failover.json"), measured(1090)
+	path, want := filepath.Join(t.TempDir(), "failover.json"), measured(23000)
 	if err := want.save(path); err != nil {
 		t.Fatal(err)
 	}

@@ -43,8 +43,6 @@ type failure struct {
 	fault postgres.Fault
 	// detach has the detach fence and --node-failure=lease in place of power devices.
 	detach bool
-	// withLeader runs ha-sidecar's leader on the node that fails.
-	withLeader bool
 	// quickStatus has the kubelets check their status every 2 s. A mount waits until the status lists its volume.
 	quickStatus bool
 	// lease is the duration of the kubelets' Leases, or 0 for the default.
@@ -78,7 +76,6 @@ func TestTimeToTheNextCommit(t *testing.T) {
 		{name: "silent", fault: postgres.PowerOff, detach: true},
 		{name: "quick-status", fault: postgres.PowerOff, detach: true, quickStatus: true},
 		{name: "short-lease", fault: postgres.PowerOff, detach: true, quickStatus: true, lease: 16 * time.Second},
-		{name: "leader", fault: postgres.PowerOff, detach: true, withLeader: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -157,10 +154,6 @@ func (c failure) start(ctx context.Context, t *testing.T) (*rig.Rig, *postgres.D
 		MaxOffsPerHour: *runs, SidecarArgs: []string{freeMoves}, Images: []string{postgres.Image}, FeatureGates: "CSIVolumeHealth=false",
 		Values: rig.ReplicasAvoid(left, right), KubeletConfig: c.kubeletConfig(),
 	}
-	if c.withLeader {
-		cfg.Replicas, cfg.Values = 2, append(rig.ReplicasAvoid(bystander),
-			antiAffinity+"topologyKey="+v1.LabelHostname, antiAffinity+`labelSelector.matchLabels.app\.kubernetes\.io/name=ha-sidecar`)
-	}
 	cfg.Values = append(cfg.Values, "failover.mode=enforce")
 	var class []func(*storagev1.StorageClass)
 	if c.detach {
@@ -188,9 +181,6 @@ func (c failure) start(ctx context.Context, t *testing.T) (*rig.Rig, *postgres.D
 func (c failure) measure(t *testing.T, world *rig.Rig, db *postgres.Database, age time.Duration) (timeline postgres.Timeline) {
 	ctx := rig.Context(t, faultBound)
 	node := db.Pod().Spec.NodeName
-	if c.withLeader {
-		rig.Must(t, world.MoveLeader(ctx, node))
-	}
 	if !c.detach {
 		rig.Must(t, world.AwaitReadOn(ctx, node))
 	}
