@@ -327,11 +327,9 @@ test-kernel: $(BIN)/kernels/complete $(BIN)/ha-sidecar $(BIN)/kernel ## The node
 bench-failover: $(RIG) $(BIN)/benchfailover ## Measure failovers from a lost path, and off a node with 1,000 volumes (root, /dev/fuse)
 	@$(BIN)/benchfailover --out bench-out/failover $(or $(ARGS),--monitored-runs=10 --node-volumes=1000)
 
-# The last commit that has client-go's timers for a dead connection, and whose standby observes nothing.
-ORDINARY_RELEASE := $(filter $(BIN)/released/f4d77c78%,$(RELEASED))
 .PHONY: bench-ordinary
-bench-ordinary: kubernetes $(RIG_PROGRAMS) $(ORDINARY_RELEASE) $(BIN)/benchordinary ## Measure lost leases and CPU beside a release: with a distant or stalling API server, a CPU limit and 1,000 nodes, 12 min (root, /dev/fuse, cgroups); PHASES=stalls,large-delay-quota runs a part
-	@$(BIN)/benchordinary --out bench-out --release=$(ORDINARY_RELEASE) $(if $(PHASES),--phases=$(PHASES)) $(ARGS)
+bench-ordinary: kubernetes $(RIG_PROGRAMS) $(BIN)/benchordinary ## Measure lost leases and CPU with a distant or stalling API server, a CPU limit and 1,000 nodes, 12 min (root, /dev/fuse, cgroups); PHASES=stalls,large-delay-quota runs a part
+	@$(BIN)/benchordinary --out bench-out $(if $(PHASES),--phases=$(PHASES)) $(ARGS)
 
 .PHONY: bench-monitor
 bench-monitor: $(RIG) mkfs ## Measure the node monitor with 100 volumes under load, and the leader with 5,000 nodes' reports, 70 min; LOAD=10m is shorter (root, /dev/fuse)

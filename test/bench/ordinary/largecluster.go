@@ -15,8 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
-// withinLargeCluster calls do with a cluster of hollow nodes. Both programs serve the same driver there, so that their
-// caches hold the same objects.
+// withinLargeCluster calls do with a cluster of hollow nodes.
 func withinLargeCluster(ctx context.Context, o options, do func(*testbed) error) error {
 	fmt.Printf("\n%d hollow nodes, with %d pods and volumes\n", o.nodes, o.nodes*large.PodsPerNode)
 
@@ -32,9 +31,9 @@ func withinLargeCluster(ctx context.Context, o options, do func(*testbed) error)
 		defer func() { err = errors.Join(err, c.Stop()) }()
 		fmt.Printf("  all nodes run after %.0f s\n", time.Since(began).Seconds())
 
-		bed := &testbed{options: o, cluster: c.Cluster, dir: dir, nodes: o.nodes}
+		bed := &testbed{options: o, cluster: c.Cluster, dir: dir, nodes: o.nodes, socket: c.Path("driver.sock")}
 		bed.checkUntouched = func(ctx context.Context) error { return checkNoneHeld(ctx, c) }
-		if err := bed.addPrograms(ctx, c.Path("driver.sock"), c.Path("driver.sock")); err != nil {
+		if err := bed.prepare(ctx); err != nil {
 			return err
 		}
 		return do(bed)

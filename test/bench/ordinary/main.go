@@ -1,6 +1,6 @@
 // Command ordinary measures what ha-sidecar costs on a day on which no node fails: far from the API server, with a
-// small CPU limit, in a large cluster, and while the API server stalls. The working tree's program and a release run
-// side by side, each as a leader and a standby with the default timers.
+// small CPU limit, in a large cluster, and while the API server stalls. A leader and a standby run with the default
+// timers.
 package main
 
 import (
@@ -23,9 +23,7 @@ import (
 )
 
 type options struct {
-	out, phases string
-	// release is the path of the release's program.
-	release       string
+	out, phases   string
 	nodes, stalls int
 	seed          uint64
 	rest          time.Duration
@@ -34,7 +32,6 @@ type options struct {
 func main() {
 	var o options
 	flag.StringVar(&o.out, "out", "bench-out", "directory of ordinary.json and the logs")
-	flag.StringVar(&o.release, "release", "", "path of the ha-sidecar to compare with")
 	flag.StringVar(&o.phases, "phases", phaseNames(), "phases to run, with commas")
 	flag.IntVar(&o.nodes, "nodes", 1000, "nodes of the large cluster; each has 10 pods with a volume each")
 	flag.IntVar(&o.stalls, "stalls", 6, "stalls of the API server; the replicas' links stall as often")
@@ -60,9 +57,6 @@ func (o options) validate() error {
 	}
 	if o.stalls < 1 || o.rest < time.Second {
 		return errors.New("give --stalls above 0, and a --rest of at least 1s")
-	}
-	if _, err := os.Stat(o.release); err != nil {
-		return fmt.Errorf("reading --release: %w", err)
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ type replica struct {
 }
 
 // prepare creates what the replica needs to run. The caller must call close, also after an error.
-func (r *replica) prepare(ctx context.Context, bed *testbed, p program, conditions phase) (err error) {
+func (r *replica) prepare(ctx context.Context, bed *testbed, conditions phase) (err error) {
 	if r.log, err = os.Create(filepath.Join(bed.dir, "logs", r.name+".log")); err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (r *replica) prepare(ctx context.Context, bed *testbed, p program, conditio
 	if conditions.delay {
 		r.link.SetRoundTrip(roundTrip)
 	}
-	kubeconfig, err := r.link.Kubeconfig(p.kubeconfig)
+	kubeconfig, err := r.link.Kubeconfig(bed.kubeconfig)
 	if err != nil {
 		return err
 	}
@@ -64,13 +64,18 @@ func (r *replica) prepare(ctx context.Context, bed *testbed, p program, conditio
 	}
 	r.url = "http://" + endpoint
 
+	program, err := rig.Program("ha-sidecar")
+	if err != nil {
+		return err
+	}
+
 	// The audit log knows a replica by the name of its program's file.
 	path := filepath.Join(bed.dir, r.name)
-	if err := os.Symlink(p.path, path); err != nil {
+	if err := os.Symlink(program, path); err != nil {
 		return err
 	}
 	r.command = slices.Concat([]string{
-		path, "--csi-address=" + p.socket, "--kubeconfig=" + kubeconfig, "--http-endpoint=" + endpoint, "--leader-election-namespace=" + p.name,
+		path, "--csi-address=" + bed.socket, "--kubeconfig=" + kubeconfig, "--http-endpoint=" + endpoint, "--leader-election-namespace=" + namespace,
 	}, sidecarFlags)
 
 	if conditions.quota {
@@ -122,7 +127,7 @@ func (r *replica) run(ctx context.Context) error {
 
 // runOnce runs one process until ctx ends. If the process exits before that, runOnce returns the end of its output.
 func (r *replica) runOnce(ctx context.Context) (exit string, _ error) {
-	// A user's own timers would replace the defaults that are compared. Both programs ignore an empty value.
+	// A user's own timers would replace the defaults that are measured. ha-sidecar ignores an empty value.
 	env := []string{"HTTP2_READ_IDLE_TIMEOUT_SECONDS=", "HTTP2_PING_TIMEOUT_SECONDS=", "GOMAXPROCS="}
 	p, err := process.Start(process.Config{Path: r.command[0], Args: r.command[1:], Env: env, Log: r.log})
 	if err != nil {

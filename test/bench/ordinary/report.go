@@ -14,15 +14,13 @@ type Result struct {
 	// Seed is set for the stalls.
 	Seed uint64 `json:"seed,omitempty"`
 	// Load is the machine's load average over the phase's last minute.
-	Load    string  `json:"load"`
-	Current Figures `json:"current"`
-	Release Figures `json:"release"`
+	Load string `json:"load"`
+	Figures
 }
 
-// Figures are those of one program. The counts are sums over both replicas.
+// Figures are those of the two replicas. The counts are sums over both.
 type Figures struct {
-	Program    string `json:"program"`
-	LeasesLost int    `json:"leasesLost"`
+	LeasesLost int `json:"leasesLost"`
 	// Connections counts those that were opened to the API server.
 	Connections int `json:"connections"`
 	// FullLists counts the lists of all nodes, pods, claims, PersistentVolumes or VolumeAttachments.
@@ -59,21 +57,18 @@ func (f *Figures) add(r *replica, auditLog string) error {
 }
 
 func printTable(w io.Writer, results []Result) {
-	const row = "%-18s %-8s %11v %11v %10v %9v %9s %8s %10s %11s %5s\n"
+	const row = "%-18s %11v %11v %10v %9v %9s %8s %10s %11s %5s\n"
 	_, _ = fmt.Fprintf(w, "\n"+row,
-		"phase", "program", "leases lost", "connections", "full lists", "throttled", "leads, s", "ready, s", "leader CPU", "standby CPU", "load")
+		"phase", "leases lost", "connections", "full lists", "throttled", "leads, s", "ready, s", "leader CPU", "standby CPU", "load")
 
 	for _, r := range results {
-		for _, f := range []Figures{r.Current, r.Release} {
-			_, _ = fmt.Fprintf(w, row, r.Phase, f.Program, f.LeasesLost, f.Connections, f.FullLists, f.Throttled,
-				fmt.Sprintf("%.1f", f.Leading), fmt.Sprintf("%.1f", f.Ready), formatPercent(f.LeaderCPU), formatPercent(f.StandbyCPU), r.Load)
-		}
+		_, _ = fmt.Fprintf(w, row, r.Phase, r.LeasesLost, r.Connections, r.FullLists, r.Throttled,
+			fmt.Sprintf("%.1f", r.Leading), fmt.Sprintf("%.1f", r.Ready), formatPercent(r.LeaderCPU), formatPercent(r.StandbyCPU), r.Load)
 	}
 
 	for _, r := range results {
 		if r.Phase == stallsPhase {
-			_, _ = fmt.Fprintf(w, "\nThe stalls of --seed=%d fenced no node. After the power-off, the pod wrote elsewhere in %.1f s; the release's in %.1f s.\n",
-				r.Seed, r.Current.Failover, r.Release.Failover)
+			_, _ = fmt.Fprintf(w, "\nThe stalls of --seed=%d fenced no node. After the power-off, the pod wrote elsewhere in %.1f s.\n", r.Seed, r.Failover)
 		}
 	}
 }
@@ -85,11 +80,11 @@ func formatPercent(percent *float64) string {
 	return fmt.Sprintf("%.2f%%", *percent)
 }
 
-// bars compare the Leases that the two programs have lost. In the stalls that is only an aim: whether a long stall
+// bars require that no replica has lost its Lease. In the stalls that is only an aim: whether a long stall
 // outlasts the renew deadline depends on when each leader last renewed.
 func bars(results []Result) (bars []report.Bar) {
 	for _, r := range results {
-		bar := report.AtMost(r.Phase+": leases lost, compared with the release", float64(r.Current.LeasesLost), float64(r.Release.LeasesLost))
+		bar := report.AtMost(r.Phase+": leases lost", float64(r.LeasesLost), 0)
 		if r.Phase != stallsPhase {
 			bar = bar.Require()
 		}

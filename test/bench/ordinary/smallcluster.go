@@ -17,25 +17,24 @@ import (
 // smallNodes is the size of the small cluster.
 const smallNodes = 3
 
-// withinSmallCluster calls do with a cluster of virtual nodes. Each program has its own driver there, and a writing pod
-// on every node.
+// withinSmallCluster calls do with a cluster of virtual nodes, which has a writing pod on every node.
 func withinSmallCluster(ctx context.Context, o options, do func(*testbed) error) error {
 	fmt.Printf("\n%d virtual nodes\n", smallNodes)
 
 	return world.Within(filepath.Join(o.out, "ordinary-logs", "small"), func(dir string) (err error) {
-		// The rig starts no replica. It installs the chart once for each driver, which creates the CSIDrivers.
+		// The rig starts no replica. It installs the chart, which creates the CSIDriver.
 		r, err := rig.Start(ctx, rig.Config{
 			Dir: dir, Nodes: smallNodes, AuditLog: filepath.Join(dir, "audit.log"),
-			TwoDrivers: true, Values: []string{"failover.fence=detach"}, Beside: []string{"failover.fence=detach"},
+			Values: []string{"failover.fence=detach"},
 		})
 		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, r.Stop()) }()
 
-		bed := &testbed{options: o, cluster: r.Cluster, dir: dir, nodes: smallNodes, rig: r}
+		bed := &testbed{options: o, cluster: r.Cluster, dir: dir, nodes: smallNodes, rig: r, socket: r.DriverSocket()}
 		bed.checkUntouched = func(context.Context) error { return checkOnlyTouched(r.Observer.Changes(), "") }
-		if err := bed.addPrograms(ctx, r.DriverSocket(), r.SecondSocket()); err != nil {
+		if err := bed.prepare(ctx); err != nil {
 			return err
 		}
 
@@ -47,27 +46,19 @@ func withinSmallCluster(ctx context.Context, o options, do func(*testbed) error)
 	})
 }
 
-// writerName returns the name of the StatefulSet, and of its claim, that a program has on a node.
-func writerName(p program, node *rig.Node) string { return p.name + "-" + node.Name }
+// writerName returns the name of the StatefulSet, and of its claim, on a node.
+func writerName(node *rig.Node) string { return "db-" + node.Name }
 
-// startWriters runs a writing pod of each program on every node. A node without volumes could not be fenced by mistake.
+// startWriters runs a writing pod on every node. A node without volumes could not be fenced by mistake.
 func (t *trial) startWriters(ctx context.Context) error {
 	r := t.bed.rig
 
 	return world.Each(len(r.Nodes), func(i int) error {
 		node := r.Nodes[i]
-		_, errCurrent := r.NewVolume(ctx, writerName(t.bed.programs[0], node))
-		_, errRelease := r.NewSecondVolume(ctx, writerName(t.bed.programs[1], node))
-		if err := errors.Join(errCurrent, errRelease); err != nil {
+		if _, err := r.NewVolume(ctx, writerName(node)); err != nil {
 			return err
 		}
-
-		for _, p := range t.bed.programs {
-			if err := startWriter(ctx, r, writerName(p, node), node.Name); err != nil {
-				return err
-			}
-		}
-		return nil
+		return startWriter(ctx, r, writerName(node), node.Name)
 	})
 }
 
@@ -113,14 +104,12 @@ func touched(change rig.Change) (node, what string) {
 			return obj.Spec.NodeName, "pod " + obj.Name + " was deleted"
 		}
 	case *v1.Node:
-		for _, driver := range []string{rig.Driver, rig.SecondDriver} {
-			if rig.HasTaint(obj, volume.HoldKey(driver)) {
-				return obj.Name, "the node was held for " + driver
-			}
+		if rig.HasTaint(obj, volume.HoldKey(rig.Driver)) {
+			return obj.Name, "the node was held"
 		}
 	case *storagev1.VolumeAttachment:
 		if volume.Fenced(obj) {
-			return obj.Spec.NodeName, "a volume of " + obj.Spec.Attacher + " was fenced"
+			return obj.Spec.NodeName, "a volume was fenced"
 		}
 	}
 	return "", ""

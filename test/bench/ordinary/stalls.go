@@ -46,8 +46,8 @@ func drawStalls(seed uint64, n int) []stall {
 	return stalls
 }
 
-// stallAndPowerOff fails if the stalls start a failover. It then powers a node off, which shows that both programs
-// were able to start one.
+// stallAndPowerOff fails if the stalls start a failover. It then powers a node off, which shows that ha-sidecar
+// was able to start one.
 func (t *trial) stallAndPowerOff(ctx context.Context) error {
 	o := t.bed.options
 	fmt.Printf("    --seed=%d\n", o.seed)
@@ -97,16 +97,16 @@ func (t *trial) stallServer(ctx context.Context, length time.Duration) error {
 }
 
 func (t *trial) stallLinks(ctx context.Context, length time.Duration) {
-	for _, r := range t.replicas() {
+	for _, r := range t.replicas {
 		r.link.Freeze()
 	}
 	rig.Pause(ctx, length)
-	for _, r := range t.replicas() {
+	for _, r := range t.replicas {
 		r.link.Thaw()
 	}
 }
 
-// powerOff powers the node off, and waits until each program has moved its pod.
+// powerOff powers the node off, and waits until its pod has moved.
 func (t *trial) powerOff(ctx context.Context, node *rig.Node) error {
 	fmt.Printf("    %s: %s loses power\n", time.Now().Format(time.TimeOnly), node.Name)
 	off := time.Now()
@@ -114,12 +114,8 @@ func (t *trial) powerOff(ctx context.Context, node *rig.Node) error {
 		return fmt.Errorf("powering %s off: %w", node.Name, err)
 	}
 
-	err := world.Each(len(t.pairs), func(i int) error {
-		p := t.pairs[i]
-		wrote, err := awaitMove(ctx, t.bed.rig, writerName(p.program, node))
-		p.figures.Failover = wrote.Sub(off).Seconds()
-		return err
-	})
+	wrote, err := awaitMove(ctx, t.bed.rig, writerName(node))
+	t.figures.Failover = wrote.Sub(off).Seconds()
 	return errors.Join(err, checkOnlyTouched(t.bed.rig.Observer.Changes(), node.Name))
 }
 

@@ -2,9 +2,7 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"path/filepath"
 
 	v1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
@@ -17,70 +15,51 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/testcluster"
 )
 
-// account is the name of each program's ServiceAccount.
-const account = "ha-sidecar"
+const (
+	// account is the name of the replicas' ServiceAccount.
+	account = "ha-sidecar"
+	// namespace has that ServiceAccount and the replicas' Leases.
+	namespace = "ordinary"
+)
 
 // sidecarFlags make ha-sidecar as quick to fence as it can be, so that a false alarm would show.
 var sidecarFlags = []string{"--failover-mode=enforce", "--fence=detach", "--node-failure=lease", "--v=2"}
 
-// program is one of the two builds that are compared.
-type program struct {
-	// name is also the namespace of its ServiceAccount and its Leases, so that both programs have a leader.
-	name string
-	path string
-	// socket is the controller service of the driver that it serves.
-	socket     string
-	kubeconfig string
-}
-
-// testbed is a running cluster in which both programs can start.
+// testbed is a running cluster in which the replicas can start.
 type testbed struct {
 	options options
 	cluster *testcluster.Cluster
 	// dir has logs/ and audit.log.
 	dir   string
 	nodes int
-	// programs are the working tree's and then the release.
-	programs []program
+	// socket is the controller service of the driver.
+	socket string
+	// kubeconfig is that of the replicas' ServiceAccount.
+	kubeconfig string
 	// rig is nil in the large cluster.
 	rig *rig.Rig
-	// checkUntouched fails if a program has taken a node for failed.
+	// checkUntouched fails if ha-sidecar has taken a node for failed.
 	checkUntouched func(context.Context) error
 }
 
-// addPrograms prepares both programs, each for the driver at its socket.
-func (b *testbed) addPrograms(ctx context.Context, currentSocket, releaseSocket string) error {
-	current, errCurrent := rig.Program("ha-sidecar")
-	release, errRelease := filepath.Abs(b.options.release)
-	if err := errors.Join(errCurrent, errRelease); err != nil {
-		return err
+// prepare creates what the replicas need in the cluster.
+func (b *testbed) prepare(ctx context.Context) (err error) {
+	if b.kubeconfig, err = b.createAccount(ctx); err != nil {
+		return fmt.Errorf("creating a ServiceAccount in the namespace %s: %w", namespace, err)
 	}
 
-	for _, p := range []program{
-		{name: "current", path: current, socket: currentSocket},
-		{name: "release", path: release, socket: releaseSocket},
-	} {
-		kubeconfig, err := b.createAccount(ctx, p.name)
-		if err != nil {
-			return fmt.Errorf("creating a ServiceAccount in the namespace %s: %w", p.name, err)
+	// Without a pass ha-sidecar would not fence at all, and a false alarm would not show.
+	for _, driver := range []string{rig.Driver, large.Driver} {
+		if err := rig.StorePass(ctx, b.cluster.Client(), namespace, &storagev1.StorageClass{Provisioner: driver}, classfence.Detach); err != nil {
+			return err
 		}
-
-		// Without a pass the program would not fence at all, and a false alarm would not show.
-		for _, driver := range []string{rig.Driver, rig.SecondDriver, large.Driver} {
-			if err := rig.StorePass(ctx, b.cluster.Client(), p.name, &storagev1.StorageClass{Provisioner: driver}, classfence.Detach); err != nil {
-				return err
-			}
-		}
-
-		p.kubeconfig = kubeconfig
-		b.programs = append(b.programs, p)
 	}
 	return nil
 }
 
-// createAccount creates a namespace with a ServiceAccount that may do everything, and returns its kubeconfig. The
+// createAccount creates the namespace with a ServiceAccount that may do everything, and returns its kubeconfig. The
 // administrator's would not do, because the API server never makes an administrator wait in a queue.
-func (b *testbed) createAccount(ctx context.Context, namespace string) (string, error) {
+func (b *testbed) createAccount(ctx context.Context) (string, error) {
 	client := b.cluster.Client()
 	create := metav1.CreateOptions{}
 
