@@ -1,4 +1,4 @@
-# Kubernetes' storage suite. make help lists it in the group of real.mk.
+# The programs and images of Kubernetes' storage suite.
 SUITE := $(BIN)/e2e.test
 SUITE_MODULE := localcluster/go.mod localcluster/go.sum
 
@@ -21,7 +21,3 @@ $(IMAGES)/e2e.tar: $(BIN)/agnhost $(SUITE) $(REGISTRIES) hack/conformance.mk $(M
 # The specs use this image for GNU dd.
 $(IMAGES)/e2e-gnu.tar: $(SUITE) $(REGISTRIES) hack/conformance.mk $(MKIMAGE)
 	@$(mkimage) $(call suite-names,glibc-dns-testing) /usr/bin/dd
-
-.PHONY: conformance
-conformance: newest-kubelet $(REAL_RIG) $(SUITE) $(BIN)/ginkgo $(BIN)/snapshot-controller $(IMAGES)/e2e.tar $(IMAGES)/e2e-gnu.tar ## Kubernetes' external storage suite on real kubelets, 15 min; FOCUS=regexp runs a part (root, Debian)
-	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run TestExternalStorageSuite ./test/suites/conformance -out=$(CURDIR)/bench-out/conformance -focus="$$FOCUS" $(TESTFLAGS)

@@ -17,8 +17,8 @@ can_get_promtool() {
   [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null
 }
 
-# make faults needs mounts and nothing else.
-lacks=$(./hack/needs.sh faults | sed 's/^make faults needs //; s/make faults/make test/')
+# make compat needs mounts and nothing else.
+lacks=$(./hack/needs.sh compat | sed 's/^make compat needs //; s/make compat/make test/')
 if [ -n "$lacks" ]; then
   leave_out "The failover with the chart's pods and mounted volumes" "$lacks" TestInstalledChartMovesAPod
 fi

@@ -1,4 +1,5 @@
-##@ On real kubelets
+# What real kubelets need: their root filesystem, their images and their programs.
+
 # The root filesystem of the nodes, and the source of the images' files.
 $(BIN)/debian: hack/real.mk
 	@rm -rf $@ && ./hack/debian.sh $@ containerd runc containernetworking-plugins util-linux mount coreutils findutils dash busybox-static e2fsprogs xfsprogs postgresql nftables
@@ -82,42 +83,8 @@ CNPG_RIG := $(addprefix $(IMAGES)/,csi-provisioner.tar csi-attacher.tar cnpg.tar
 # The slow proofs have this build tag too.
 REAL_TAG := $(TAG),real
 
-ifeq ($(SCENARIO),pulled-cord)
+ifeq ($(SCENARIO),real)
+demo: kubelet $(REAL_RIG)
+else ifeq ($(SCENARIO),pulled-cord)
 demo: kubelet $(REAL_RIG) $(IMAGES)/csi-provisioner.tar $(IMAGES)/csi-attacher.tar
 endif
-
-.PHONY: demo-real
-demo-real: kubelet $(REAL_RIG) $(BIN)/demo ## Show PostgreSQL on real kubelets through a lost path, a power-off and a partition, 4 min; KEEP=1 leaves it up (root, Debian)
-	@$(BIN)/demo --scenario=real $(if $(KEEP),--keep)
-
-.PHONY: test-real
-test-real: newest-kubelet $(REAL_RIG) $(POWER_RIG) $(CNPG_RIG) $(IMAGES)/ha-sidecar-ordinary.tar $(BIN)/helm3 $(BIN)/vcenter $(BIN)/snapshot-controller $(BIN)/gotestsum ## What depends on a kubelet, on real ones; TESTFLAGS="-run TestX" (root, Debian)
-	CGO_ENABLED=0 $(call report,real,testname) $(REAL_TAG) -vet=off -count=1 -parallel 3 -timeout 90m ./test/suites/real $(TESTFLAGS)
-
-.PHONY: test-chaos
-test-chaos: kubelet $(REAL_RIG) ## 20 random faults under PostgreSQL on real kubelets; TESTFLAGS="-faults=4 -seed=7" (root, Debian)
-	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run RandomFaults ./test/suites/durability $(TESTFLAGS)
-
-.PHONY: bench-power
-bench-power: newest-kubelet $(REAL_RIG) $(POWER_RIG) ## Measure 10 failovers of PostgreSQL in each case, 2 h; CASES='hung|exited|off|silent|quick-status|short-lease' TESTFLAGS="-runs=3 -parallel=2" (root, Debian)
-	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 6h -run 'TimeToTheNextCommit/($(CASES))' ./test/suites/durability $(TESTFLAGS)
-
-.PHONY: bench-three-machines
-bench-three-machines: kubelet $(REAL_RIG) $(IMAGES)/csi-provisioner.tar $(IMAGES)/csi-attacher.tar ## Measure 10 power cuts in each case on three machines that also run the control plane; CASES='cluster-lease|sidecar-lease|cluster-defaults|sidecar-defaults' TESTFLAGS="-runs=12 -parallel=2" (root, Debian, micromamba)
-	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 6h -run 'PowerCutsOnThreeMachines/($(CASES))' ./test/suites/durability $(TESTFLAGS)
-
-.PHONY: bench-cnpg
-bench-cnpg: kubelet $(REAL_RIG) $(CNPG_RIG) ## Measure CloudNativePG through six faults, 20 min; TESTFLAGS="-without-ha-sidecar -rounds=3" CASES=partition (root, Debian)
-	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run 'CloudNativePG/($(CASES))' ./test/suites/real $(TESTFLAGS)
-
-.PHONY: bench-rack
-bench-rack: $(RIG) $(UPSTREAM) fence-agents ## Measure a lost rack against one node, and a full node against a script, on virtual nodes, 30 min; CASES='rack|full' TESTFLAGS=-pairs=1 (root, /dev/fuse)
-	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 3h -run 'TimeUntilAllPodsWrite/($(CASES))' ./test/suites/durability $(TESTFLAGS)
-
-VERSIONS ?= 1.31 1.32 1.33 1.34 $(NEWEST_K8S)
-.PHONY: test-versions
-test-versions: $(RIG_PROGRAMS) $(REAL_RIG) $(UPSTREAM) $(BIN)/mockdriver $(BIN)/gotestsum mkfs fence-agents ## The main flows on Kubernetes 1.31 to 1.34 and 1.37; VERSIONS=1.32 picks some (root, Debian, micromamba)
-	@unset LOCALCLUSTER_PROGRAMS; trap 'exit 130' INT; failed=; for version in $(or $(VERSIONS),$(error VERSIONS is empty: name some, or leave it out)); do \
-		GO=$(GO) ./hack/kubernetes.sh $$version $(NEWEST_K8S) kubelet && $(BIN)/kubernetes/kubelet --version && \
-		CGO_ENABLED=0 $(call report,versions,pkgname-and-test-fails) $(REAL_TAG) -p 3 $(call listed,test/smoke.txt test/suites/real/smoke.txt) || failed+=" $$version"; \
-	done; [ -z "$$failed" ] || { echo "failed on Kubernetes$$failed"; exit 1; }

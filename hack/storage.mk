@@ -1,10 +1,6 @@
-##@ On real storage
-# Each part needs all of a small machine, also under make -j.
-.PHONY: test-storage
-test-storage: ## The fences on real storage: test-ceph, test-ceph-kernel, then test-iscsi (root, Debian 12)
-	@$(MAKE) --no-print-directory test-ceph
-	@$(MAKE) --no-print-directory test-ceph-kernel
-	@$(MAKE) --no-print-directory test-iscsi
+# What the suites on real storage need: kernels, Ceph and an iSCSI target.
+$(BIN)/kernels/complete: hack/kernels.sh
+	@rm -rf $(@D) && ./hack/kernels.sh $(@D)
 
 # The import leaves compiled modules, which Python cannot save in a read-only container.
 $(BIN)/debian-ceph:
@@ -26,15 +22,14 @@ $(IMAGES)/released-%.tar: hack/released.sh | $(MKIMAGE)
 
 CEPH_RIG := $(addprefix $(BIN)/,debian-ceph cephdriver writer csi-addons csi-addons-manager) $(UPSTREAM)
 
-.PHONY: test-ceph
-test-ceph: kubelet $(REAL_RIG) $(CEPH_RIG) $(RELEASE:%=$(IMAGES)/released-%.tar) ## The network fence under PostgreSQL on real Ceph, 1 h; TESTFLAGS="-run HostNetwork/Random -faults=3 -seed=7"; RELEASE=COMMIT tests that release (root, Debian 12)
-	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 8h ./test/suites/ceph -release=$(RELEASE) $(TESTFLAGS)
-
 $(BIN)/cephnodeinit: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -o $@ ./test/kit/cephnode/cephnodeinit
 
-.PHONY: test-ceph-kernel
-test-ceph-kernel: $(addprefix $(BIN)/,kernels/complete debian-ceph cephnodeinit ha-sidecar) ## The network fence under the kernel's RBD and CephFS clients, in QEMU, 5 min; TESTFLAGS="-run LostPath -msgr1" KERNEL=6.12 (root, /dev/net/tun, Debian 12)
-	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 2 -timeout 3h ./test/suites/cephkernel $(KERNEL:%=-kernel=%) $(TESTFLAGS)
+$(BIN)/saninit: $(GOSRC)
+	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -o $@ ./test/kit/san/saninit
 
-include hack/iscsi.mk
+$(BIN)/released/%/kubectl-ha_sidecar: hack/released.sh
+	@GO=$(GO) ./hack/released.sh $*
+	@cd $(@D)/source && CGO_ENABLED=0 GO=$(GO) $(CURDIR)/hack/build.sh "the plugin of $*" -o ../$(@F) ./cmd/$(@F)
+
+ISCSI_RIG := $(addprefix $(BIN)/,kernels/complete saninit ha-sidecar kubectl-ha_sidecar virtualnode localcluster helm writer) $(UPSTREAM)

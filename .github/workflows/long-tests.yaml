@@ -8,11 +8,22 @@ permissions:
   contents: read
 jobs:
   suite:
-    name: make ${{ matrix.target }}
+    name: make ${{ matrix.arguments }}
     strategy:
       fail-fast: false
       matrix:
-        target: [test-all, compat, guards, faults, histories, outage, failures, test-real, test-chaos, conformance, lint-upstream]
+        arguments:
+          - suite NAME=before-merge
+          - compat
+          - guards
+          - suite NAME=faults
+          - histories
+          - suite NAME=outage
+          - suite NAME=failures
+          - suite NAME=real
+          - suite NAME=chaos
+          - suite NAME=conformance
+          - suite NAME=lint-upstream
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     steps:
@@ -31,9 +42,7 @@ jobs:
           generate-run-shell: false
       # Git refuses to show root the history of a clone that another user owns.
       - run: sudo git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: sudo env "PATH=$PATH" "GOCACHE=$(go env GOCACHE)" "GOMODCACHE=$(go env GOMODCACHE)" make "$TARGET"
-        env:
-          TARGET: ${{ matrix.target }}
+      - run: sudo env "PATH=$PATH" "GOCACHE=$(go env GOCACHE)" "GOMODCACHE=$(go env GOMODCACHE)" make ${{ matrix.arguments }}
 
   vulnerabilities:
     runs-on: ubuntu-24.04
@@ -47,4 +56,4 @@ jobs:
         with:
           go-version: "1.26"
           check-latest: true
-      - run: make govulncheck
+      - run: make suite NAME=govulncheck

@@ -36,7 +36,7 @@ func runIsolated(m *testing.M) error {
 	}
 	stop, err := startMoto()
 	if err != nil {
-		return fmt.Errorf("starting moto, which make test-agents installs: %w", err)
+		return fmt.Errorf("starting moto, which make suite NAME=agents installs: %w", err)
 	}
 	defer stop()
 	m.Run()

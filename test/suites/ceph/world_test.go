@@ -25,7 +25,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
-var release = flag.String("release", "", "commit of the release to test, as built by make test-ceph; empty: the working tree")
+var release = flag.String("release", "", "commit of the release to test, as built by make suite NAME=ceph; empty: the working tree")
 
 const (
 	setupBound = 40 * time.Minute

@@ -94,7 +94,7 @@ func program(t *testing.T, name string) string {
 	t.Helper()
 	path, err := rig.Program(name)
 	if err != nil {
-		t.Fatalf("bin/%s is missing: run make conformance", name)
+		t.Fatalf("bin/%s is missing: run make suite NAME=conformance", name)
 	}
 	return path
 }

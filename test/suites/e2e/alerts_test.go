@@ -27,7 +27,7 @@ var alarmingTexts = []string{
 
 var storageAdvice = regexp.MustCompile(`Remedy: check the storage system.* the network`)
 
-// A real Prometheus evaluates the chart's alerts, while a user watches status. make alerts prints what that user sees.
+// A real Prometheus evaluates the chart's alerts, while a user watches status. With -v, the test prints what that user sees.
 func TestAlertsOfARealPrometheus(t *testing.T) {
 	t.Parallel()
 	t.Run("second writer", noSecondWriter)

@@ -88,7 +88,7 @@
 // A seed does not repeat what Go leaves to chance inside ha-sidecar: the order of goroutines that wake at one instant,
 // the choice of a select, and the order of a map. Nor does it repeat random names, or client-go's delay before it sends
 // an event again. So totals can differ between two runs, and a fault that needs one order may need -count to show again.
-// make histories-twice measures this. To keep it so, draw nothing from a shared sequence once a world runs (see
+// make histories TWICE=1 measures this. To keep it so, draw nothing from a shared sequence once a world runs (see
 // history.about), and sort a map before a loop over it writes to the API server.
 //
 // The model has no RBAC, but for the right to patch pods. Its Kubernetes sets the NoExecute taint for a node's

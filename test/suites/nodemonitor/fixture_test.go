@@ -1,7 +1,7 @@
 //go:build integration
 
 // Package nodemonitor measures what the node monitor costs, on a node and at the leader, and
-// checks that load raises no alarm. Without flags it runs a sample; make bench-monitor runs all.
+// checks that load raises no alarm. Without flags it runs a sample; make bench NAME=monitor runs all.
 package nodemonitor
 
 import (

@@ -1,0 +1,135 @@
+# make suite NAME=x runs the rule suite-x. Without a name, it prints the lines that begin with ##.
+## make suite NAME=... runs one of these. The times are for two cores, once everything is built.
+## "Mounts" stands for Linux, root and /dev/fuse.
+##
+## Without a cluster
+
+##   model          The whole program against a model of a cluster, in virtual time. 2 min.
+##                  LIST=slow or LIST=race runs a list in test/suites/model. TESTFLAGS="-run TestX".
+##                  RACE=1 adds the race detector, which needs a C compiler.
+suite-model: $(BIN)/gotestsum $(if $(RACE),race) $(LIST:%=test/suites/model/%.txt)
+	$(if $(RACE),,CGO_ENABLED=0) $(call report,model$(LIST:%=-%),pkgname-and-test-fails) $(if $(RACE),-race) -vet=off -timeout 30m ./test/suites/model $(if $(LIST),-run $(call named,test/suites/model/$(LIST).txt)) $(TESTFLAGS)
+
+##   agents         The built-in fence agents against simulators, in a network namespace without a route out.
+##                  1 min. Needs Linux, root, and micromamba or moto_server. TESTFLAGS="-run TestX".
+suite-agents: $(BIN)/ha-sidecar-agent $(BIN)/moto_server $(BIN)/gotestsum
+	cd agents && CGO_ENABLED=0 $(call report,agents,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -parallel 8 -timeout 30m $(TESTFLAGS) ./...
+
+##   api            The part of make compat that compares the exported API. 1 min. Needs the git history.
+suite-api: $(BIN)/apidiff $(BIN)/gotestsum
+	CGO_ENABLED=0 GOGC=400 $(call report,api,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -timeout 30m -run '^TestExportedAPIStays$$' ./test/suites/compat
+
+##   lint-upstream  Lints the wrappers of Kubernetes' and csi-addons' programs. As long as compiling those.
+suite-lint-upstream: $(BIN)/golangci-lint
+	cd localcluster && CGO_ENABLED=0 ../$(BIN)/golangci-lint run --allow-parallel-runners ./...
+	cd test/bench/peers/csi-addons && CGO_ENABLED=0 ../../../../$(BIN)/golangci-lint run --allow-parallel-runners .
+
+##   govulncheck    Known vulnerabilities in the programs of a release. A few minutes.
+##                  Needs access to Go's vulnerability database.
+suite-govulncheck: $(BIN)/govulncheck
+	CGO_ENABLED=0 $(BIN)/govulncheck ./cmd/ha-sidecar ./cmd/kubectl-ha_sidecar
+	cd agents && CGO_ENABLED=0 ../$(BIN)/govulncheck ./cmd/ha-sidecar-agent
+
+##   release        Pushes, signs and verifies a small release, in a network namespace without a route out.
+##                  A few minutes. Needs root, Debian, buildah, and micromamba or cosign.
+suite-release: $(BIN)/helm $(BIN)/cosign $(BIN)/docker-registry
+	@./hack/test-release.sh
+
+##
+## On a real control plane with virtual nodes. All but modules need mounts.
+
+##   smoke          The main flows in test/smoke.txt, and the node monitor on real filesystems. 10 min.
+##                  Needs loop devices and python3. K8S=1.31 picks the version.
+suite-smoke: kubernetes $(RIG_PROGRAMS) $(BIN)/mockdriver $(UPSTREAM) $(BIN)/gotestsum mkfs fence-agents
+	CGO_ENABLED=0 $(call report,smoke,testname) $(TAG) $(call listed,test/smoke.txt)
+	CGO_ENABLED=0 $(call report,filesystems,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -run $(call tagged,internal/controller/nodemonitor) ./internal/controller/nodemonitor
+
+##   before-merge   integration, e2e, agents, modules, the chart's lint and one guard. 2 to 3 h.
+##                  Needs what those need.
+suite-before-merge: suite-integration chart suite-e2e suite-agents suite-modules
+	./test/guards/run.sh --sample
+
+##   integration    Unit tests and the packages' tests that need root, such as csi-sanity, with the race
+##                  detector. At least 8 min. Needs loop devices and a C compiler.
+##                  PKGS=./pkg/x TESTFLAGS="-run TestX".
+suite-integration: $(RIG) $(BIN)/gotestsum race mkfs
+	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 2h $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(SUITES:%=-e '/test/suites/%$$'))
+
+##   e2e            Every controller, end to end. Up to 3 h. Needs loop devices and the git history.
+##                  PKGS=./test/suites/e2e TESTFLAGS="-v -run TestX", where -v prints the logs.
+suite-e2e: $(RIG) $(BIN)/helm3 $(BIN)/mockdriver $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/prometheus $(BIN)/gotestsum mkfs fence-agents
+	CGO_ENABLED=0 $(call report,e2e,$(if $(filter -v,$(TESTFLAGS)),standard-verbose,testname)) $(TAG) -vet=off -count=1 $(ONE_PER_CORE) -timeout 3h $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/suites/%),$(PKGS))
+
+##   modules        The tests of localcluster and of test/bench, which compare our caches and placement with
+##                  Kubernetes' own. A few minutes. TESTFLAGS="-run TestX".
+suite-modules: $(RIG) $(BIN)/gotestsum
+	cd localcluster && CGO_ENABLED=0 $(call report,localcluster,pkgname) $(TESTFLAGS) ./internal/...
+	cd test/bench && CGO_ENABLED=0 $(call report,bench,pkgname) -vet=off $(TESTFLAGS) ./...
+
+##   lifecycle      A year of upgrades and mistakes in a driver with the injected sidecar, with Helm 3 and 4.
+##                  10 min. Needs loop devices. CASES=helm4/statefulset runs a part. K8S=1.31.
+suite-lifecycle: kubernetes $(RIG_PROGRAMS) $(BIN)/helm3 $(UPSTREAM) $(BIN)/csi-resizer mkfs
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -vet=off -count=1 -parallel 2 -timeout 2h -run 'TestAYearInADriversLife/$(CASES)' $(TESTFLAGS) ./test/suites/lifecycle
+
+##   faults         Kills ha-sidecar at every write and driver call, and plays 3,000 random histories. 20 min.
+suite-faults: $(RIG) $(ADDONS) $(BIN)/csi-attacher $(BIN)/snapshot-controller
+	CGO_ENABLED=0 $(GO) test $(TAG) -v $(ONE_PER_CORE) -timeout 1h ./test/suites/killpoints -all -out $(CURDIR)/bench-out
+	CGO_ENABLED=0 $(GO) test -timeout 1h ./test/suites/provisionmodel -histories 3000
+	CGO_ENABLED=0 $(GO) test -timeout 1h ./test/suites/model -run 'AroundEachOperation|AtEachPoint' -all-schedules -every 1
+
+##   outage         Two tests of e2e at full length and with default settings: all pods recover from a storage
+##                  outage, and an outage of the API server switches no machine off. 15 min.
+suite-outage: $(RIG) $(BIN)/csi-attacher fence-agents
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 40m -run 'TestPodsLeaveDeadMountsAfterAnOutage|TestMassFailuresSwitchNothingOff' ./test/suites/e2e -defaults
+
+##   failures       How many pods move when many nodes fail. 15 min, and 10 more the first time.
+suite-failures: $(RIG) $(BIN)/stepped/ha-sidecar
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 1h ./test/suites/massfailure -all
+
+##
+## On real kubelets. All need mounts, Debian or Ubuntu, loop devices and a writable /sys/fs/cgroup.
+
+##   real           What depends on a kubelet: each fence, Helm, PostgreSQL and CloudNativePG. Up to 50 min.
+##                  TESTFLAGS="-run TestX".
+suite-real: newest-kubelet $(REAL_RIG) $(POWER_RIG) $(CNPG_RIG) $(IMAGES)/ha-sidecar-ordinary.tar $(BIN)/helm3 $(BIN)/vcenter $(BIN)/snapshot-controller $(BIN)/gotestsum
+	CGO_ENABLED=0 $(call report,real,testname) $(REAL_TAG) -vet=off -count=1 -parallel 3 -timeout 90m ./test/suites/real $(TESTFLAGS)
+
+##   chaos          20 random faults under PostgreSQL. Up to 50 min. TESTFLAGS="-faults=4 -seed=7" K8S=1.31.
+suite-chaos: kubelet $(REAL_RIG)
+	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run RandomFaults ./test/suites/durability $(TESTFLAGS)
+
+##   conformance    Kubernetes' external storage suite. 15 min. FOCUS=regexp runs a part. TESTFLAGS=-procs=4.
+suite-conformance: newest-kubelet $(REAL_RIG) $(SUITE) $(BIN)/ginkgo $(BIN)/snapshot-controller $(IMAGES)/e2e.tar $(IMAGES)/e2e-gnu.tar
+	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run TestExternalStorageSuite ./test/suites/conformance -out=$(CURDIR)/bench-out/conformance -focus="$$FOCUS" $(TESTFLAGS)
+
+##   versions       The main flows on Kubernetes 1.31 to 1.34 and 1.37. Up to 50 min. Needs micromamba.
+##                  VERSIONS=1.32 picks some.
+VERSIONS ?= 1.31 1.32 1.33 1.34 $(NEWEST_K8S)
+suite-versions: $(RIG_PROGRAMS) $(REAL_RIG) $(UPSTREAM) $(BIN)/mockdriver $(BIN)/gotestsum mkfs fence-agents
+	@unset LOCALCLUSTER_PROGRAMS; trap 'exit 130' INT; failed=; for version in $(or $(VERSIONS),$(error VERSIONS is empty: name some, or leave it out)); do \
+		GO=$(GO) ./hack/kubernetes.sh $$version $(NEWEST_K8S) kubelet && $(BIN)/kubernetes/kubelet --version && \
+		CGO_ENABLED=0 $(call report,versions,pkgname-and-test-fails) $(REAL_TAG) -p 3 $(call listed,test/smoke.txt test/suites/real/smoke.txt) || failed+=" $$version"; \
+	done; [ -z "$$failed" ] || { echo "failed on Kubernetes$$failed"; exit 1; }
+
+##
+## On real storage. All need Debian 12, and those in QEMU also x86-64.
+
+##   ceph           The network fence under PostgreSQL on Ceph. 1 h. Needs what real kubelets need.
+##                  TESTFLAGS="-run HostNetwork/Random -faults=3 -seed=7". RELEASE=COMMIT tests that commit.
+suite-ceph: kubelet $(REAL_RIG) $(CEPH_RIG) $(RELEASE:%=$(IMAGES)/released-%.tar)
+	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 8h ./test/suites/ceph -release=$(RELEASE) $(TESTFLAGS)
+
+##   ceph-kernel    The network fence under the kernel's RBD and CephFS clients, in QEMU. 5 min.
+##                  Needs mounts and /dev/net/tun. KERNEL=6.12 TESTFLAGS="-run LostPath -msgr1".
+suite-ceph-kernel: $(addprefix $(BIN)/,kernels/complete debian-ceph cephnodeinit ha-sidecar)
+	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 2 -timeout 3h ./test/suites/cephkernel $(KERNEL:%=-kernel=%) $(TESTFLAGS)
+
+##   iscsi          The detach fence on iSCSI with multipath, in QEMU. 20 min. Needs mounts.
+##                  KERNEL=6.12 TESTFLAGS="-run EachVendor". RELEASE=COMMIT tests that commit.
+suite-iscsi: kubernetes $(ISCSI_RIG) $(RELEASE:%=$(BIN)/released/%/kubectl-ha_sidecar)
+	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 2 -timeout 3h ./test/suites/iscsi -release=$(RELEASE) $(KERNEL:%=-kernel=%) $(TESTFLAGS)
+
+##   kernel         The node monitor on Linux 6.1 and 6.12 in QEMU, with storage that fails. 11 min.
+##                  Needs no privileges. KERNEL=6.1 CASES=^nvme run a part.
+suite-kernel: $(BIN)/kernels/complete $(BIN)/ha-sidecar $(BIN)/kernel
+	@$(BIN)/kernel $(if $(KERNEL),--kernels='$(KERNEL)') --cases='$(value CASES)'
