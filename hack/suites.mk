@@ -19,6 +19,19 @@ suite-agents: $(BIN)/ha-sidecar-agent $(BIN)/moto_server $(BIN)/gotestsum
 suite-api: $(BIN)/apidiff $(BIN)/gotestsum
 	CGO_ENABLED=0 GOGC=400 $(call report,api,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -timeout 30m -run '^TestExportedAPIStays$$' ./test/suites/compat
 
+##   client-go      Compiles pkg/ with go.mod's client-go, and with the newest one. A few minutes.
+##                  Downloads a newer Go. CLIENT_GO=v0.38.0 CLIENT_GO_TOOLCHAIN=go1.27.3 pick the versions.
+CLIENT_GO := v0.38.0
+CLIENT_GO_TOOLCHAIN := go1.27.3
+# Kubernetes' modules only build at the same version, so all that have client-go's version are updated together.
+KUBERNETES_MODULES = $(shell awk '$$1 ~ /^k8s\.io\// {version[$$1] = $$2} END {for (name in version) if (version[name] == version["k8s.io/client-go"]) print name}' go.mod)
+# The newer modules need a newer Go than go.mod may ask for, so they go into a copy of it.
+suite-client-go:
+	CGO_ENABLED=0 $(GO) build ./pkg/...
+	mkdir -p $(BIN) && cp go.mod $(BIN)/client-go.mod && cp go.sum $(BIN)/client-go.sum
+	GOTOOLCHAIN=$(CLIENT_GO_TOOLCHAIN) $(GO) get -modfile=$(BIN)/client-go.mod $(KUBERNETES_MODULES:%=%@$(CLIENT_GO))
+	GOTOOLCHAIN=$(CLIENT_GO_TOOLCHAIN) CGO_ENABLED=0 $(GO) build -modfile=$(BIN)/client-go.mod -mod=mod ./pkg/...
+
 ##   lint-upstream  Lints the wrappers of Kubernetes' and csi-addons' programs. As long as compiling those.
 suite-lint-upstream: $(BIN)/golangci-lint
 	cd localcluster && CGO_ENABLED=0 ../$(BIN)/golangci-lint run --allow-parallel-runners ./...

@@ -24,6 +24,7 @@ jobs:
           - suite NAME=chaos
           - suite NAME=conformance
           - suite NAME=lint-upstream
+          - suite NAME=client-go
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     steps:
