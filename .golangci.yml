@@ -62,7 +62,7 @@ linters:
         - {pattern: '^move\.Reader\.(CheckOrdinals|CheckTerminatingVolumes)$', msg: "ask VetoesOn what keeps a node from being fenced"}
         - {pattern: '^v1\.CSIDriverSpec\.AttachRequired$', msg: "ask kube.AttachRequired"}
         - {pattern: '^v1\.(PodRunning|PodReady)$', pkg: '^k8s\.io/api/core/v1$', msg: "ask move how far the successor is"}
-        - {pattern: '^(intstr\.(GetScaledValueFromIntOrPercent|GetValueFromIntOrPercent|IntOrString\.(IntValue|IntVal|StrVal))|(budget\.Domain|failover\.Brake|status\.Breaker)\.(Limit|SilentLimit))$', msg: "ask internal/moving/budget for the limit"}
+        - {pattern: '^(intstr\.(GetScaledValueFromIntOrPercent|GetValueFromIntOrPercent|IntOrString\.(IntValue|IntVal|StrVal))|(budget\.Domain|status\.Breaker)\.(Limit|SilentLimit))$', msg: "ask internal/moving/budget for the limit"}
         - {pattern: '^(classfence\.(Detach|Network)|status\.PowerFence|volume\.(AnnotationPowerFence|NetworkFenceKey|NetworkFenceOf))$', msg: "ask what a fence does, and not which kind it is"}
       analyze-types: true
     depguard:
@@ -71,6 +71,17 @@ linters:
           files: ["**/pkg/volume/*.go", "**/pkg/status/*.go", "!$test"]
           list-mode: strict
           allow: [$gostd, k8s.io/api, k8s.io/apimachinery, github.com/ha-sidecar/ha-sidecar/pkg/volume]
+        planner:
+          files: ["**/internal/plan/**", "!$test"]
+          list-mode: lax
+          deny:
+            - {pkg: k8s.io/client-go, desc: "the planner is pure: it gets a Snapshot, and has no client and no informer"}
+            - {pkg: github.com/ha-sidecar/ha-sidecar/internal/base/kubecache, desc: "the planner is pure: it gets a Snapshot, and has no client and no informer"}
+        library:
+          files: ["**/pkg/**", "!$test"]
+          list-mode: lax
+          deny:
+            - {pkg: github.com/ha-sidecar/ha-sidecar/internal/base/kubecache, desc: "it names alpha fields, and pkg/ compiles with several versions of client-go"}
         placement:
           files: ["**/internal/plan/placement/*.go", "!$test"]
           list-mode: strict
@@ -121,14 +132,18 @@ linters:
           <<: *folder
           files: ["**/internal/fence/**", "!$test"]
           allow: [*base, *csi, *election, *node, *moving, &fence github.com/ha-sidecar/ha-sidecar/internal/fence/]
+        plan:
+          <<: *folder
+          files: ["**/internal/plan/**", "!$test"]
+          allow: [*base, *csi, *election, *node, *moving, *fence, &plan github.com/ha-sidecar/ha-sidecar/internal/plan]
         report:
           <<: *folder
           files: ["**/internal/report/**", "!$test"]
-          allow: [*base, *csi, *election, *node, *moving, *fence, &report github.com/ha-sidecar/ha-sidecar/internal/report/]
+          allow: [*base, *csi, *election, *node, *moving, *fence, *plan, &report github.com/ha-sidecar/ha-sidecar/internal/report/]
         controller:
           <<: *folder
           files: ["**/internal/controller/**", "!$test"]
-          allow: [*base, *csi, *election, *node, *moving, *fence, *report, github.com/ha-sidecar/ha-sidecar/internal/plan/]
+          allow: [*base, *csi, *election, *node, *moving, *fence, *plan, *report]
         caches:
           files: ["**/pkg/attach/cache/*.go", "**/pkg/attach/operationexecutor/*.go", "**/pkg/attach/types/*.go", "!$test"]
           list-mode: strict
@@ -162,27 +177,27 @@ linters:
       - {path: '^(internal/moving/move|test)/|_test\.go$', linters: [forbidigo], text: ask move.Reader}
       - {path: '^(internal/controller/failover/handlers|internal/report/(survey/annotations|dependency/drivers)|internal/cli/fencetest/(cleanup|scratch)|internal/fence/classfence/sort)\.go$', linters: [forbidigo], text: ask move.Reader}
       # These two need the reason why a pod is not covered.
-      - {path: '^(internal/moving/move/|internal/controller/failover/reader\.go|internal/cli/confirmoff/preview\.go)|_test\.go$', linters: [forbidigo], text: ask Covers}
+      - {path: '^(internal/moving/move/|internal/plan/reader\.go|internal/cli/confirmoff/preview\.go)|_test\.go$', linters: [forbidigo], text: ask Covers}
       # The plan also asks whether one pod may move by itself.
-      - {path: '^(internal/moving/move/|internal/controller/failover/(vetoes|ways)\.go)|_test\.go$', linters: [forbidigo], text: ask VetoesOn}
+      - {path: '^(internal/moving/move/|internal/plan/(vetoes|ways)\.go)|_test\.go$', linters: [forbidigo], text: ask VetoesOn}
       # inject reads manifests, and kri plays the kubelet.
-      - {path: '^(internal/base/kube|internal/cli/inject|pkg/kri|test)/|_test\.go$', linters: [forbidigo], text: ask kube.AttachRequired}
+      - {path: '^(internal/base/kube(cache)?|internal/cli/inject|pkg/kri|test)/|_test\.go$', linters: [forbidigo], text: ask kube.AttachRequired}
       # hacontroller without a plan has no caches of claims and classes.
       - {path: ^pkg/hacontroller/rule\.go, linters: [forbidigo], text: LooksLikeSharedDisk}
       # The others ask about other pods: a sidecar, a webhook, the control plane, a mount that has not failed yet, or those that show a boot.
-      - {path: '^(internal/(moving/move|base/kube|cli/statuscmd|node/controlplane|report/dependency)|pkg/kri|test)/|^(internal/controller/health/mounts|internal/node/nodestate/boot)\.go$|_test\.go$', linters: [forbidigo], text: how far the successor is}
+      - {path: '^(internal/(moving/move|base/kube(cache)?|cli/statuscmd|node/controlplane|report/dependency)|pkg/kri|test)/|^(internal/controller/health/mounts|internal/node/nodestate/boot)\.go$|_test\.go$', linters: [forbidigo], text: how far the successor is}
       # Only budget turns a setting into a number of nodes. The others check its spelling or show the number, and kri reads ports.
-      - {path: '^(internal/moving/budget|pkg/kri|test)/|^(internal/controller/failover/(config|answers|events|metrics|status)|internal/cli/statuscmd/screen)\.go$|_test\.go$', linters: [forbidigo], text: for the limit}
+      - {path: '^(internal/moving/budget|pkg/kri|test)/|^(internal/plan/(policy|publish)|internal/controller/failover/(debug|events|metrics)|internal/cli/statuscmd/screen)\.go$|_test\.go$', linters: [forbidigo], text: for the limit}
       # The fences, the row of each in app, and the format of the network fence's record.
       - {path: '^(internal/fence|internal/controller/(power|network)fence|test)/|^(cmd/ha-sidecar/app|pkg/volume)/[a-z]+fence\.go$|_test\.go$', linters: [forbidigo], text: which kind it is}
       # All other files that name a kind: the records on a Node, the way PowerFence of status, and init's advice.
-      - {path: '^(pkg/hacontroller/fencers|internal/(controller/failover/fences|moving/hold/fences|report/(permissions/denial|dependency/check)|cli/(statuscmd/screenpods|initcmd/storage)))\.go$', linters: [forbidigo], text: which kind it is}
+      - {path: '^(pkg/hacontroller/fencers|internal/(plan/fences|moving/hold/fences|report/(permissions/denial|dependency/check)|cli/(statuscmd/screenpods|initcmd/storage)))\.go$', linters: [forbidigo], text: which kind it is}
       # It declares the values.
       - {path: ^pkg/volume/names\.go, linters: [forbidigo], text: OutOfServiceValue}
       # The name may be followed by a colon.
       - {linters: [revive], text: "should be of the form"}
       # Inside a synctest bubble, time.Sleep only advances the fake clock.
-      - {path: "(internal/[a-z]+/[a-z]+|pkg/[a-z]+|test/kit/(virtualnode|hollow|csiclienttest)|test/suites/provisionmodel|test/suites/model)/.*_test\\.go", linters: [forbidigo], text: time}
+      - {path: "(internal/plan|internal/[a-z]+/[a-z]+|pkg/[a-z]+|test/kit/(virtualnode|hollow|csiclienttest)|test/suites/provisionmodel|test/suites/model)/.*_test\\.go", linters: [forbidigo], text: time}
       - {path: '^test/bench/(differential|track)/.*_test\.go$', linters: [forbidigo], text: time}
       # This module is built from Kubernetes.
       - {path: ^test/bench/, linters: [depguard], text: "from list 'kubernetes'"}

@@ -21,7 +21,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/inject"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/powercmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 func main() {
@@ -39,7 +39,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
-	powerFiles := powercmd.Files{Read: powerfence.ReadFileForImage, NeedsLargerImage: powerfence.NeedsLargerImage}
+	powerFiles := powercmd.Files{Read: power.ReadFileForImage, NeedsLargerImage: power.NeedsLargerImage}
 	root.AddCommand(statuscmd.New(), fencetest.NewCommand(), powercmd.New(powerFiles), confirmoff.NewCommand(), drill.New())
 	root.AddCommand(initcmd.New(), powercmd.NewCheck(powerFiles), inject.New(app.CheckArgs), chartcmd.New(), &cobra.Command{
 		Use: "version", Short: "Print the plugin's version", Args: cobra.NoArgs,

@@ -167,7 +167,7 @@ func TestRefusedClosureIsCountedAndBlocksNoOther(t *testing.T) {
 		s.stop()
 		want := strings.NewReader(`# HELP ha_sidecar_failover_refusals_total [ALPHA] Pods, attachments and nodes that a failover did not touch or that hold it up, by reason.
 # TYPE ha_sidecar_failover_refusals_total counter
-ha_sidecar_failover_refusals_total{reason="Ownerless"} 1
+ha_sidecar_failover_refusals_total{reason="OwnerlessPod"} 1
 `)
 		if err := testutil.GatherAndCompare(registry, want, "ha_sidecar_failover_refusals_total"); err != nil {
 			t.Error(err)

@@ -267,7 +267,8 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 	}
 
 	if op.record == nil {
-		_, v.veto = hac.findVeto(op, l)
+		_, veto := hac.findVeto(op, l)
+		v.veto = veto.Reason
 	}
 
 	op.progress.mu.Lock()

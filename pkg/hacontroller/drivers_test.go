@@ -151,7 +151,7 @@ func TestSidecarThatResumesARecordOfClusterFencesNoOtherDriver(t *testing.T) {
 				s.start(WithFencer(s.fencer))
 				advance(10 * time.Minute)
 				s.wantWrites(0, "delete")
-				s.wantMessage("FailoverRefused p ", ReasonUnsafeVolume.Sentence())
+				s.wantMessage("FailoverRefused p ", sentence(ReasonUnsafeVolume))
 			})
 		})
 	}

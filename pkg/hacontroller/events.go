@@ -1,7 +1,6 @@
 package hacontroller
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,61 +63,65 @@ const (
 )
 
 // Reason identifies why a move is blocked. It is a label of the refusals metric. docs/reference/reasons.md explains them all.
-type Reason string
+type Reason = move.Reason
 
-// The refusals.
+// The reasons that this controller gives.
 const (
-	ReasonMirrorPod           Reason = "MirrorPod"
-	ReasonDaemonSet           Reason = "DaemonSet"
-	ReasonOwnerless           Reason = "Ownerless"
-	ReasonNotSelected         Reason = "PodNotSelected"
-	ReasonNotUsingVolume      Reason = "NotUsingVolume"
-	ReasonReplaced            Reason = "PodReplaced"
-	ReasonClosureChanged      Reason = "ClosureChanged"
-	ReasonSeveralAttachments  Reason = "SeveralAttachments"
-	ReasonNoFence             Reason = "NoFence"
-	ReasonFinalizers          Reason = "PodFinalizers"
-	ReasonDisruptionBudget    Reason = "DisruptionBudget"
-	ReasonSeveralBudgets      Reason = "SeveralDisruptionBudgets"
-	ReasonThrottled           Reason = "Throttled"
-	ReasonEvictionForbidden   Reason = "EvictionForbidden"
-	ReasonEvictionFailed      Reason = "EvictionFailed"
-	ReasonNotStopped                 = Reason(move.NotStopped)
-	ReasonUnreadableHold             = Reason(move.UnreadableHold)
-	ReasonUnreadableRecord    Reason = "UnreadableRecord"
-	ReasonAttachmentUnknown   Reason = "AttachmentUnknown"
-	ReasonHoldLost            Reason = "HoldLost"
-	ReasonPeerFence           Reason = "PeerFence"
-	ReasonUnfenceWaits        Reason = "UnfenceWaits"
-	ReasonStillAttached       Reason = "StillAttached"
-	ReasonUnfenceFailed       Reason = "UnfenceFailed"
-	ReasonEvictionWebhook     Reason = "EvictionWebhook"
-	ReasonTaintRemoved               = Reason(move.TaintRemoved)
-	ReasonProofLost                  = Reason(move.ProofLost)
-	ReasonNotKeptOff          Reason = "NotKeptOff"
-	ReasonUnsafeVolume        Reason = "UnsafeVolume"
-	ReasonNodeStatusForbidden Reason = "NodeStatusForbidden"
+	ReasonMirrorPod         = move.Mirror
+	ReasonDaemonSet         = move.DaemonSet
+	ReasonOwnerless         = move.Ownerless
+	ReasonNotSelected       = move.PodNotSelected
+	ReasonClosureChanged    = move.ClosureChanged
+	ReasonNoFence           = move.NoFence
+	ReasonFinalizers        = move.Finalizers
+	ReasonDisruptionBudget  = move.DisruptionBudget
+	ReasonEvictionWebhook   = move.EvictionWebhook
+	ReasonEvictionForbidden = move.EvictionForbidden
+	ReasonEvictionFailed    = move.EvictionFailed
+	ReasonNotStopped        = move.CannotStop
+	ReasonUnreadableRecord  = move.UnreadableRecord
+	ReasonAttachmentUnknown = move.AttachmentMissing
+	ReasonPeerFence         = move.PeerFence
+	ReasonUnfenceFailed     = move.UnfenceFailed
+	ReasonTaintRemoved      = move.TaintRemoved
+	ReasonProofLost         = move.ProofLost
+	ReasonNotKeptOff        = move.NotKeptOff
+	ReasonUnsafeVolume      = move.UnsafeVolume
 )
 
-// releasedNames are the reasons that the refusals metric spells differently from the table of reasons.
-var releasedNames = map[move.Reason]Reason{move.DaemonSet: ReasonDaemonSet, move.Ownerless: ReasonOwnerless}
-
-func reasonOf(r move.Reason) Reason { return cmp.Or(releasedNames[r], Reason(r)) }
-
-// Sentence explains the reason to users, and what they can do. It names the settings of a sidecar.
-func (r Reason) Sentence() string { return r.sentenceFor(move.Subject{Sidecar: true}) }
-
-func (r Reason) sentenceFor(s move.Subject) string {
-	return move.Finding{Reason: r.inTable()}.EventMessage(s)
-}
-
-func (r Reason) inTable() move.Reason {
-	for inTable, released := range releasedNames {
-		if r == released {
-			return inTable
-		}
+// The refusals whose reason alone would say too little.
+var (
+	notSelected = move.Finding{
+		Reason: move.PodNotSelected, Remedy: "widen the pod selector",
+		Detail: "the pod selector does not select the pod, and its volume must not be detached while it runs",
 	}
-	return move.Reason(r)
+	notUsingVolume     = move.Finding{Reason: move.PodNotSelected, Detail: "the pod does not use a volume that is to be moved"}
+	podReplaced        = move.Finding{Reason: move.PodNotSelected, Detail: "the pod replaced the one whose volume failed, and is moved only if the failure is reported again"}
+	severalAttachments = move.Finding{
+		Reason: move.InconsistentObjects, Remedy: "name the node in the signal",
+		Detail: "the volume is attached to several nodes, and the signal does not say which one fails",
+	}
+	unreadableHold = move.Finding{
+		Reason: move.UnreadableRecord, Remedy: "annotate the node ha-sidecar.io/unfence once it has no old mounts",
+		Detail: "the annotation that holds the node cannot be read",
+	}
+	holdLost = move.Finding{
+		Reason: move.StepHolding, Remedy: "find the controller or webhook that removes it",
+		Detail: "the taint or the annotation that holds the node keeps being removed",
+	}
+	unfenceWaits = move.Finding{
+		Reason: move.HeldForMove, Remedy: "if this lasts, see the events of the node",
+		Detail: "volumes are still being moved off this node, and the annotation ha-sidecar.io/unfence is applied when that is over",
+	}
+	nodeStatusForbidden = move.Finding{
+		Reason: move.MissingPermission, Remedy: "grant it patch on nodes/status",
+		Detail: "ha-sidecar may not remove fenced volumes from the Node's status.volumesInUse, so they are attached elsewhere up to a minute later",
+	}
+)
+
+// explain words a finding for an event, with the settings that this kind of installation has.
+func (hac *HAController) explain(why move.Finding) string {
+	return why.EventMessage(move.Subject{Sidecar: !hac.drivers.IsCluster()})
 }
 
 func (hac *HAController) event(obj runtime.Object, eventtype, reason, format string, args ...any) {
@@ -143,20 +146,20 @@ func (hac *HAController) shouldReport(obj object, reason Reason) bool {
 	return due
 }
 
-// refuse reports a refusal when its reason changes, and again before the event expires. notes are appended.
-func (hac *HAController) refuse(ctx context.Context, obj object, reason Reason, eventReason string, notes ...string) {
-	if !hac.shouldReport(obj, reason) {
+// refuse reports a refusal when its reason changes, and again before the event expires.
+func (hac *HAController) refuse(ctx context.Context, obj object, why move.Finding, eventReason string) {
+	if !hac.shouldReport(obj, why.Reason) {
 		return
 	}
 
-	explanation := reason.sentenceFor(move.Subject{Sidecar: !hac.drivers.IsCluster()}) + strings.Join(notes, "")
-	klog.FromContext(ctx).Info("Not moved", "object", klog.KObj(obj), "reason", reason, "explanation", explanation)
+	explanation := hac.explain(why)
+	klog.FromContext(ctx).Info("Not moved", "object", klog.KObj(obj), "reason", why.Reason, "explanation", explanation)
 
-	format := "Not moved off a failing volume: %s"
-	if reason == ReasonUnfenceWaits {
-		format = "The hold is not released yet: %s"
+	format := "Not moved off a failing volume: %s (%s)"
+	if eventReason == UnfenceWaitsEventReason {
+		format = "The hold is not released yet: %s (%s)"
 	}
-	hac.event(obj, v1.EventTypeWarning, eventReason, format+" (%s)", explanation, reason)
+	hac.event(obj, v1.EventTypeWarning, eventReason, format, explanation, why.Reason)
 }
 
 // fencedNote explains in an event why a deletion was safe.
@@ -213,18 +216,19 @@ func (hac *HAController) reportStep(ctx context.Context, op *operation, err erro
 // refuseOperation reports why op is blocked, on the pod that vetoes it or else on all its subjects.
 func (hac *HAController) refuseOperation(ctx context.Context, l *live, op *operation) error {
 	subjects := op.subjects()
-	event := RefusedEventReason
-	pod, veto := hac.findVeto(op, l)
-	vetoed := op.record == nil && veto == op.next.reason
-	if vetoed && pod != nil {
+	why := move.Finding{Reason: op.next.reason}
+	if pod, veto := hac.findVeto(op, l); op.record == nil && veto.Reason == why.Reason && pod != nil {
 		subjects = []object{pod}
+		why = veto
 	}
-	if op.next.reason == ReasonNotStopped {
+
+	event := RefusedEventReason
+	if why.Reason == ReasonNotStopped {
 		event = EndedEventReason
 	}
 
 	for _, obj := range subjects {
-		hac.refuse(ctx, obj, op.next.reason, event)
+		hac.refuse(ctx, obj, why, event)
 	}
 	return nil
 }

@@ -2,12 +2,13 @@ package hacontroller
 
 import (
 	"errors"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 func TestStepsThatAreForbiddenAreReported(t *testing.T) {
@@ -41,14 +42,6 @@ func TestALastingRefusalIsReportedAgain(t *testing.T) {
 	})
 }
 
-func TestReleasedReasonsHaveASentence(t *testing.T) {
-	for reason, want := range map[Reason]string{ReasonDaemonSet: "the same node", ReasonOwnerless: "allow-ownerless", ReasonNoFence: "--fence", "X": "X"} {
-		if got := reason.Sentence(); !strings.Contains(got, want) {
-			t.Errorf("%s is %q, want %q in it", reason, got, want)
-		}
-	}
-}
-
 func TestFailedStepShowsNothingOfAnotherNamespace(t *testing.T) {
 	for cause, shown := range map[string]bool{"deleting pod ns/q": true, "deleting pod bank/db": false, "claim ns-2/data": false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -64,4 +57,9 @@ func TestFailedStepShowsNothingOfAnotherNamespace(t *testing.T) {
 			s.wantMessage("FailoverStepFailed p ", want)
 		})
 	}
+}
+
+// sentence is what an event of a sidecar says about a reason.
+func sentence(r Reason) string {
+	return move.Finding{Reason: r}.EventMessage(move.Subject{Sidecar: true})
 }

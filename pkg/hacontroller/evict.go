@@ -77,7 +77,7 @@ func (try attempt) hasWaitedFor(denial Reason) bool {
 // mayOverride reports whether the operator allows deleting a pod whose eviction was denied for a reason. A
 // webhook answers before the budgets are asked, so overriding it overrides them too.
 func (hac *HAController) mayOverride(denial Reason) bool {
-	byBudget := denial == ReasonDisruptionBudget || denial == ReasonSeveralBudgets
+	byBudget := denial == ReasonDisruptionBudget
 	byWebhook := denial == ReasonEvictionWebhook && hac.overrideWebhooks
 	overridable := byBudget || byWebhook
 	return hac.overridePDB && overridable
@@ -143,32 +143,32 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 
 	switch {
 	case errors.Is(err, errNotLeader):
+		hac.queue.AddAfter(op.node, e.next.Sub(now)) // by then this process may lead again
 	case denial != "":
-		if denial == ReasonEvictionFailed {
+		if denial == ReasonEvictionFailed && !apierrors.IsTooManyRequests(err) {
 			logger.Error(err, "Failed to evict, will retry")
 		} else {
 			logger.V(1).Info("Eviction is refused for now", "reason", denial, "tries", e.attempts)
 		}
 		if e.denied && op.next.step == stepEvict { // else the move waits for a fence, not for this
-			hac.refuse(ctx, pod, denial, EndedEventReason, ". "+quoteDenial(err))
+			hac.refuse(ctx, pod, move.Finding{Reason: denial, Note: quoteDenial(err)}, EndedEventReason)
 		}
 		if e.denied && !try.dryRun {
 			hac.queue.Add(op.node) // to release the hold
 		}
+		hac.queue.AddAfter(op.node, e.next.Sub(now))
 	case gone, try.dryRun:
 		hac.queue.Add(op.node)
-		return
 	default:
+		// The pod's deletion queues the node.
 		hac.refused.Forget(pod.UID)
 		hac.reached(ctx, p, op.pvs, MilestoneAsked)
 		verb := "Evicted"
 		if overridden != "" {
-			verb = "Deleted gracefully although " + move.Reason(overridden).Row().Meaning
+			verb = "Deleted gracefully although its eviction is denied (" + string(overridden) + ")"
 		}
 		hac.event(pod, v1.EventTypeWarning, PodEvictEventReason, "%s, since a volume that it uses fails on node %s", verb, op.node)
-		return // the pod's deletion queues the node
 	}
-	hac.queue.AddAfter(op.node, e.next.Sub(now))
 }
 
 // afterAnswer returns the state of an eviction after the API server has answered with err.
@@ -259,9 +259,9 @@ func classifyEviction(err error) (refusal Reason, gone bool) {
 		if apierrors.HasStatusCause(err, policyv1.DisruptionBudgetCause) || strings.Contains(err.Error(), "disruption budget") {
 			return ReasonDisruptionBudget, false
 		}
-		return ReasonThrottled, false
+		return ReasonEvictionFailed, false
 	case apierrors.IsInternalError(err) && strings.Contains(err.Error(), "PodDisruptionBudget"):
-		return ReasonSeveralBudgets, false
+		return ReasonDisruptionBudget, false
 	case apierrors.IsForbidden(err):
 		return ReasonEvictionForbidden, false
 	}

@@ -48,8 +48,8 @@ func TestClassifyEviction(t *testing.T) {
 		"gone":           {apierrors.NewNotFound(gr, "p"), "", true},
 		"replaced":       {apierrors.NewConflict(gr, "p", errors.New("UID")), "", true},
 		"budget":         {budgetError(), ReasonDisruptionBudget, false},
-		"overloaded":     {apierrors.NewTooManyRequests("slow down", 1), ReasonThrottled, false},
-		"several":        {apierrors.NewInternalError(errors.New("this pod has more than one PodDisruptionBudget")), ReasonSeveralBudgets, false},
+		"overloaded":     {apierrors.NewTooManyRequests("slow down", 1), ReasonEvictionFailed, false},
+		"several":        {apierrors.NewInternalError(errors.New("this pod has more than one PodDisruptionBudget")), ReasonDisruptionBudget, false},
 		"internal":       {apierrors.NewInternalError(errors.New("etcd")), ReasonEvictionFailed, false},
 		"forbidden":      {apierrors.NewForbidden(gr, "p", errors.New("namespace is terminating")), ReasonEvictionForbidden, false},
 		"webhook, 429":   {webhookError(429), ReasonEvictionWebhook, false},
@@ -230,7 +230,7 @@ func TestDeniedEvictionIsQuotedAndHoldsNoNode(t *testing.T) {
 			s.wantEvents(0, "FailoverEnded")
 			advance(time.Second)
 			s.held(false)
-			s.wantMessage("FailoverEnded p ", tc.reason.Sentence())
+			s.wantMessage("FailoverEnded p ", sentence(tc.reason))
 			s.wantMessage("FailoverEnded p ", tc.quote)
 
 			s.client.ClearActions()

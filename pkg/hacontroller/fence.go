@@ -3,22 +3,21 @@ package hacontroller
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/bits"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
+
+// This file has the storage cut a node off from the volumes of a move, whose record is written (record.go). No pod is
+// deleted before each fence is acknowledged, or waived because the machine is off: decide.go waits for that.
 
 const (
 	fenceRetryBase = time.Second
@@ -29,69 +28,8 @@ const (
 	offFenceAttempts = 2
 )
 
-// record writes the fence record on every attachment of the closure that has none. From then on the move cannot be
-// abandoned, and a new leader finishes it.
-func (hac *HAController) record(ctx context.Context, l *live, op *operation) error {
-	rec := op.record
-	if rec == nil {
-		rec = &volume.FenceRecord{
-			Node: op.node, Time: metav1.NewTime(hac.clock.Now()), Targets: op.targets, Reason: op.describeFailure(), Fences: op.fenceNames(),
-		}
-		if l.node != nil {
-			rec.BootID = l.node.Status.NodeInfo.BootID
-		}
-	}
-	value, err := rec.Encode()
-	if err != nil {
-		return err
-	}
-
-	op.record = rec
-	op.outdated = true
-	op.progress.watchForEnd(op, time.Time{})
-
-	err = forEach(ctx, hac.metrics, op.vas, func(va *storagev1.VolumeAttachment) error {
-		if volume.Fenced(va) {
-			return nil
-		}
-		updated, err := hac.recordVA(ctx, va, value, op.finalizersWithPin(va))
-		if err != nil {
-			return fmt.Errorf("writing the fence record on VolumeAttachment %s: %w", va.Name, err)
-		}
-		l.putVA(updated)
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-
-	hac.reached(ctx, op.progress, op.pvs, MilestoneRecorded)
-	return nil
-}
-
-// recordVA writes the fence record on exactly the VolumeAttachment that was
-// read: another UID or a newer version is a conflict.
-func (hac *HAController) recordVA(ctx context.Context, va *storagev1.VolumeAttachment, value string, finalizers []string) (*storagev1.VolumeAttachment, error) {
-	metadata := map[string]any{
-		"uid":             va.UID,
-		"resourceVersion": va.ResourceVersion,
-		"annotations":     map[string]string{volume.AnnotationFenced: value},
-	}
-	if finalizers != nil {
-		metadata["finalizers"] = finalizers
-	}
-
-	var updated *storagev1.VolumeAttachment
-	err := hac.write(ctx, func(ctx context.Context) error {
-		var err error
-		updated, err = kube.MergePatch(ctx, hac.client.StorageV1().VolumeAttachments(), va.Name, map[string]any{"metadata": metadata})
-		return err
-	})
-	return updated, err
-}
-
-// fence starts the fences that are due. They run in goroutines, callsPerNode at a time, so that slow storage delays no
-// other node. On a node that responds it also evicts the pods, because some storage waits for the unmount.
+// fence starts the calls to the Fencers that are due. They run in goroutines, callsPerNode at a time, so that slow
+// storage delays no other node.
 func (hac *HAController) fence(ctx context.Context, l *live, op *operation) error {
 	// The Fencer is called outside write, so the Lease is checked here. Another leader may have lifted the fence.
 	if !hac.isLeader() {
@@ -99,7 +37,7 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 	}
 
 	for _, pod := range hac.waiting(op) {
-		if hac.shouldReport(pod, ReasonStillAttached) {
+		if hac.shouldReport(pod, move.StepDetaching) {
 			hac.event(pod, v1.EventTypeWarning, WaitsEventReason,
 				"Its volume is still attached to node %s, from which it is inaccessible; the volume is being taken off that node", op.node)
 		}
@@ -107,6 +45,7 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 
 	now := hac.clock.Now()
 	off := hac.whyOff(op, l) != ""
+
 	p := op.progress
 	p.mu.Lock()
 	for _, va := range op.vas {
@@ -116,38 +55,62 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 			p.fences[va.UID] = f
 		}
 
-		switch {
-		case !off:
-			// The machine may run, so only the storage's acknowledgement counts.
-			f.waivedAt = time.Time{}
-		case op.fencerOf(va) == nil, f.attempts >= offFenceAttempts:
-			if !f.isWaived(now) {
-				op.outdated = true
-			}
-			f.waivedAt = now
-		case f.waivedAt.IsZero():
-			f.waivedAt = now.Add(offFenceWait)
+		// The pods may be deleted as soon as the wait for this fence is given up, so the next step is due at once.
+		hasFencer := op.fencerOf(va) != nil
+		if waivedNow := f.updateWaiver(off, hasFencer, now); waivedNow {
+			op.outdated = true
 		}
 
+		// The driver's attacher has answered on the VolumeAttachment. The next call only reads that, and needs no backoff.
 		if op.showsAnswer(va) {
 			f.next = time.Time{}
 		}
-		if op.fencerOf(va) == nil || !f.isDue(now) {
-			continue
+
+		if hasFencer && f.isDue(now) {
+			f.running = true
+			hac.calls.Go(func() { hac.fenceOne(ctx, op, va, f) })
 		}
-		f.running = true
-		hac.calls.Go(func() { hac.fenceOne(ctx, op, va, f) })
 	}
 	p.mu.Unlock()
 
+	return hac.evictDuringFence(ctx, l, op, now)
+}
+
+// updateWaiver sets the time from which the move no longer waits for this fence. It reports whether it has just given up
+// on a fence that cannot succeed.
+func (f *fencing) updateWaiver(machineIsOff, hasFencer bool, now time.Time) (waivedNow bool) {
+	// The machine may run, so only the storage's acknowledgement counts.
+	if !machineIsOff {
+		f.waivedAt = time.Time{}
+		return false
+	}
+
+	// A machine that is off writes nothing, so its pods need not wait for a fence that is missing or keeps failing.
+	if !hasFencer || f.attempts >= offFenceAttempts {
+		waivedNow = !f.isWaived(now)
+		f.waivedAt = now
+		return waivedNow
+	}
+
+	// Otherwise the storage gets a short time to answer, in case the machine has only hibernated.
+	if f.waivedAt.IsZero() {
+		f.waivedAt = now.Add(offFenceWait)
+	}
+	return false
+}
+
+// evictDuringFence also evicts the pods if their node responds, because some storage acknowledges a fence only after the
+// unmount. It sets when the operation is due again.
+func (hac *HAController) evictDuringFence(ctx context.Context, l *live, op *operation, now time.Time) (err error) {
 	// The successor of a pod with a shared disk would not wait for the fence. And a pod that still serves is better
-	// than none, since no successor can start while the fence fails. Neither is evicted.
+	// than none, since no successor can start while the fence fails. So their node is treated as one that cannot be asked.
 	v := hac.viewOf(op, l)
 	v.responds = v.responds && !hac.hasSharedDisk(op) && !slices.ContainsFunc(op.pods, stillServes)
-	var err error
+
 	if v.responds && slices.ContainsFunc(v.pods, func(p podView) bool { return p.isDue(now) }) {
 		err = hac.evictPods(ctx, l, op)
 	}
+
 	op.next.wait = fenceWait(v)
 	return err
 }
@@ -183,12 +146,16 @@ func (hac *HAController) fenceOne(ctx context.Context, op *operation, va *storag
 	f.running = false
 	p.mu.Unlock()
 
+	if ctx.Err() != nil {
+		return
+	}
+
 	switch {
-	case ctx.Err() != nil:
 	case err != nil && pins(op.fencerOf(va)) && !p.reachedAt(MilestonePodsGone).IsZero():
-		hac.queue.Add(op.node) // the fence was waived, and the attachment has been let go
+		// This Fencer waits for an answer on the VolumeAttachment, which was let go after a waiver. That is no failure.
+		hac.queue.Add(op.node)
 	case errors.Is(err, errNotLeader):
-		hac.queue.AddAfter(op.node, hac.interval)
+		hac.queue.AddAfter(op.node, hac.interval) // by then this process may lead again
 	case err != nil:
 		hac.fenceFailed(ctx, op, va, err, state)
 		if !state.waivedAt.IsZero() {
@@ -212,6 +179,7 @@ func (hac *HAController) slotsOf(node string) chan struct{} {
 
 // callFencer waits for a free slot, and calls the Fencer with a timeout.
 func (hac *HAController) callFencer(ctx context.Context, fencer Fencer, va *storagev1.VolumeAttachment) error {
+	// A PinningFencer only waits for the driver's attacher, which has its own limit, so it needs no slot.
 	if !pins(fencer) {
 		slots := hac.slotsOf(va.Spec.NodeName)
 		select {

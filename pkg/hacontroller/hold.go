@@ -54,7 +54,7 @@ func (hac *HAController) holdNode(ctx context.Context, l *live, ops []*operation
 
 	patch, err := l.hold.Extend(more, metav1.NewTime(hac.clock.Now()))
 	if err != nil {
-		hac.refuse(ctx, l.node, ReasonUnreadableHold, RefusedEventReason)
+		hac.refuse(ctx, l.node, unreadableHold, RefusedEventReason)
 		return fmt.Errorf("holding node %s: %w", l.node.Name, err)
 	}
 
@@ -72,7 +72,7 @@ func (hac *HAController) holdNode(ctx context.Context, l *live, ops []*operation
 		pause := retryBase
 		if !holdBefore.Covers(op.pvs, false) {
 			if p.holds > 0 {
-				hac.refuse(ctx, node, ReasonHoldLost, RefusedEventReason)
+				hac.refuse(ctx, node, holdLost, RefusedEventReason)
 			}
 			pause = backoff.Exponential(holdRetryBase, holdRetryMax, p.holds+1)
 			p.nextHold = hac.clock.Now().Add(pause)

@@ -59,7 +59,7 @@ func (hac *HAController) describeHold(l *live, ops []*operation, releaseErr erro
 		w.LastError = releaseErr.Error()
 	}
 	if why.Reason == move.HeldForAddress && w.LastError != "" {
-		why = move.Finding{Reason: move.Reason(ReasonUnfenceFailed), Detail: "the hold is due to end, but releasing the node fails"}
+		why = move.Finding{Reason: ReasonUnfenceFailed, Detail: "the hold is due to end, but releasing the node fails"}
 	}
 
 	if until := hac.suspectUntil(w.Node); why.Reason == move.HeldUntilRecovery && !until.IsZero() {

@@ -48,8 +48,8 @@ func (hac *HAController) syncVolumesInUse(ctx context.Context, l *live) error {
 	updated, err := hac.patchNode(ctx, nodepatch.VolumesInUse(node, inUse))
 	switch {
 	case apierrors.IsForbidden(err):
-		if hac.shouldReport(node, ReasonNodeStatusForbidden) {
-			hac.event(node, v1.EventTypeWarning, StillReportedEventReason, "%s", ReasonNodeStatusForbidden.Sentence())
+		if hac.shouldReport(node, nodeStatusForbidden.Reason) {
+			hac.event(node, v1.EventTypeWarning, StillReportedEventReason, "%s", hac.explain(nodeStatusForbidden))
 		}
 	case err != nil:
 		return fmt.Errorf("removing fenced volumes from status.volumesInUse of node %s: %w", node.Name, err)

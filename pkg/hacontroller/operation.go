@@ -89,14 +89,19 @@ func (hac *HAController) recordedOperations(ctx context.Context, node string, va
 	planned := sets.New[types.UID]()
 	for _, va := range vas {
 		rec, ok, err := volume.FenceRecordOf(va)
-		ours := va.Spec.NodeName == node && hac.handles(va)
+		if !ok || va.Spec.NodeName != node || !hac.handles(va) {
+			continue
+		}
+
+		// Acting on a record that was damaged or copied could fence the wrong node or volume.
 		valid := err == nil && rec.Node == node && recordBelongsTo(&rec, va)
-		switch {
-		case !ok, !ours:
-		case !valid:
-			// Acting on a record that was damaged or copied could fence the wrong node or volume.
-			hac.refuse(ctx, va, ReasonUnreadableRecord, RefusedEventReason)
-		case !planned.HasAny(attachmentUIDs(rec.Targets)...): // each attachment of a plan has the whole plan
+		if !valid {
+			hac.refuse(ctx, va, move.Finding{Reason: ReasonUnreadableRecord}, RefusedEventReason)
+			continue
+		}
+
+		// Each attachment of a move has the whole record, so the first one is enough.
+		if !planned.HasAny(attachmentUIDs(rec.Targets)...) {
 			planned.Insert(attachmentUIDs(rec.Targets)...)
 			ops = append(ops, &operation{node: node, targets: rec.Targets, record: &rec})
 		}

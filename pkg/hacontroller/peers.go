@@ -139,7 +139,7 @@ func (hac *HAController) reportPeers(op *operation, pods []*v1.Pod) {
 	slices.Sort(names)
 	for _, pod := range pods {
 		if hac.shouldReport(pod, ReasonPeerFence) {
-			hac.event(pod, v1.EventTypeNormal, WaitsEventReason, "The move waits for VolumeAttachment %s: %s (%s)", text.Names(names), ReasonPeerFence.Sentence(), ReasonPeerFence)
+			hac.event(pod, v1.EventTypeNormal, WaitsEventReason, "The move waits for VolumeAttachment %s: %s (%s)", text.Names(names), hac.explain(move.Finding{Reason: ReasonPeerFence}), ReasonPeerFence)
 		}
 	}
 }

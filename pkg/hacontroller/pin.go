@@ -145,7 +145,7 @@ func (hac *HAController) unpin(ctx context.Context, l *live, op *operation, va *
 			return keepOffRetry, nil
 		}
 		if hac.isWantedOnDirtyNode(l, op, va) {
-			hac.refuse(ctx, va, ReasonNotKeptOff, RefusedEventReason)
+			hac.refuse(ctx, va, move.Finding{Reason: ReasonNotKeptOff}, RefusedEventReason)
 			return hac.interval, nil
 		}
 	}

@@ -168,7 +168,7 @@ func TestVanishedAttachmentKeepsThePodUntilTheMachineIsOff(t *testing.T) {
 		s.remove(vasGVR, "", "va-b-n1")
 		s.acknowledge("a")
 		s.exists("p", true)
-		s.wantMessage("FailoverRefused p ", ReasonProofLost.Sentence())
+		s.wantMessage("FailoverRefused p ", sentence(ReasonProofLost))
 		s.editNode(switchedOff)
 		advance(time.Minute)
 		s.exists("va-a-n1", false)
@@ -215,7 +215,7 @@ func TestVolumeWithoutAttachmentIsNotBehindTheFence(t *testing.T) {
 		s.start(allDrivers, s.offerForAll(volume.ScopeVolume))
 		s.signal("a")
 		s.wrote()
-		s.wantMessage("FailoverRefused p ", ReasonUnsafeVolume.Sentence())
+		s.wantMessage("FailoverRefused p ", sentence(ReasonUnsafeVolume))
 	})
 }
 

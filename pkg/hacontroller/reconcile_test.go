@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -183,15 +184,15 @@ func TestOperationWithoutAFence(t *testing.T) {
 func TestOperationVetoes(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*v1.Pod)
-		reason Reason
+		want   string
 	}{
-		"ownerless": {func(p *v1.Pod) { p.OwnerReferences = nil }, ReasonOwnerless},
+		"ownerless": {func(p *v1.Pod) { p.OwnerReferences = nil }, sentence(ReasonOwnerless)},
 		"daemonset": {func(p *v1.Pod) {
 			p.OwnerReferences = []metav1.OwnerReference{{Kind: "DaemonSet", Name: "d", Controller: new(true)}}
-		}, ReasonDaemonSet},
-		"mirror":    {func(p *v1.Pod) { p.Annotations = map[string]string{v1.MirrorPodAnnotationKey: "x"} }, ReasonMirrorPod},
-		"opted out": {func(p *v1.Pod) { p.Annotations = map[string]string{volume.ScopeKey: "disabled"} }, "OptedOut"},
-		"no volume": {func(p *v1.Pod) { p.Spec.Volumes = nil }, ReasonNotUsingVolume},
+		}, sentence(ReasonDaemonSet)},
+		"mirror":    {func(p *v1.Pod) { p.Annotations = map[string]string{v1.MirrorPodAnnotationKey: "x"} }, sentence(ReasonMirrorPod)},
+		"opted out": {func(p *v1.Pod) { p.Annotations = map[string]string{volume.ScopeKey: "disabled"} }, sentence(move.OptedOut)},
+		"no volume": {func(p *v1.Pod) { p.Spec.Volumes = nil }, "the pod does not use a volume that is to be moved"},
 	} {
 		runCase(t, name, func(t *testing.T) {
 			bad := aPod("q", "a")
@@ -201,7 +202,7 @@ func TestOperationVetoes(t *testing.T) {
 			advance(25 * time.Minute)
 			s.stop()
 			s.wrote()
-			s.wantEvents(1, "FailoverRefused q Not moved off a failing volume: "+tc.reason.Sentence())
+			s.wantEvents(1, "FailoverRefused q Not moved off a failing volume: "+tc.want)
 		})
 	}
 }

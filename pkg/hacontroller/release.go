@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodepatch"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -27,12 +28,13 @@ func (hac *HAController) syncRelease(ctx context.Context, l *live, ops []*operat
 
 	switch action, left := l.hold.Decide(hac.releaseEvidence(l, ops)); action {
 	case hold.Keep:
+		return nil
 	case hold.Release:
 		return hac.release(ctx, l, left)
 	case hold.ReportUnreadable:
-		hac.refuse(ctx, l.node, ReasonUnreadableHold, RefusedEventReason)
+		hac.refuse(ctx, l.node, unreadableHold, RefusedEventReason)
 	case hold.DelayUnfence:
-		hac.refuse(ctx, l.node, ReasonUnfenceWaits, UnfenceWaitsEventReason)
+		hac.refuse(ctx, l.node, unfenceWaits, UnfenceWaitsEventReason)
 	case hold.RefuseUnfence:
 		return hac.refuseUnfence(ctx, l)
 	case hold.DropUnfence:
@@ -174,7 +176,7 @@ func (hac *HAController) unfence(ctx context.Context, node *v1.Node) error {
 		return nil
 	}
 	if errors.Is(err, volume.ErrAddressFenced) {
-		if hac.shouldReport(node, ReasonUnfenceWaits) {
+		if hac.shouldReport(node, move.HeldForAddress) {
 			hac.event(node, v1.EventTypeNormal, UnfenceWaitsEventReason, "Pods are still kept off this node, since %v", err)
 		}
 		return err

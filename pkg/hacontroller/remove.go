@@ -32,20 +32,24 @@ func (hac *HAController) removePods(ctx context.Context, l *live, op *operation)
 	deletions := hac.deletionsOn(l, op)
 	var steppingDown, due []*v1.Pod
 	for _, pod := range op.pods {
-		switch wait := deletions.wait(pod); {
-		case move.IsForced(pod):
-		case wait > 0:
-			// Kubernetes is deleting this pod by name. If the name were free by then, it would delete the successor.
+		if move.IsForced(pod) {
+			continue
+		}
+
+		// Kubernetes is deleting this pod by name. If the name were free by then, it would delete the successor.
+		if wait := deletions.wait(pod); wait > 0 {
 			klog.FromContext(ctx).V(2).Info("Waiting for Kubernetes' own deletion of a pod", "pod", klog.KObj(pod), "atMost", wait)
 			op.next.wait = min(cmp.Or(op.next.wait, wait), wait)
-		default:
-			if stepDown := hac.timeToStepDown(l, op, pod); stepDown > 0 {
-				steppingDown = append(steppingDown, pod)
-				op.next.wait = min(cmp.Or(op.next.wait, stepDown), stepDown)
-				continue
-			}
-			due = append(due, pod)
+			continue
 		}
+
+		if stepDown := hac.timeToStepDown(l, op, pod); stepDown > 0 {
+			steppingDown = append(steppingDown, pod)
+			op.next.wait = min(cmp.Or(op.next.wait, stepDown), stepDown)
+			continue
+		}
+
+		due = append(due, pod)
 	}
 
 	op.outdated = len(due) > 0

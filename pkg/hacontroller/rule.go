@@ -16,27 +16,27 @@ import (
 
 // findVeto returns why an operation must not begin, and the pod that is the cause, if any. It applies the rule
 // to live objects, because the Targeter decided from caches.
-func (hac *HAController) findVeto(op *operation, l *live) (*v1.Pod, Reason) {
+func (hac *HAController) findVeto(op *operation, l *live) (*v1.Pod, move.Finding) {
 	for _, pod := range op.pods {
 		switch {
 		case !hac.selector.selects(pod):
-			return pod, ReasonNotSelected
+			return pod, notSelected
 		case !hac.usesAny(l, pod, op.pvs...):
-			return pod, ReasonNotUsingVolume
+			return pod, notUsingVolume
 		}
 		if reason := hac.checkScope(pod); reason != "" {
-			return pod, reason
+			return pod, move.Finding{Reason: reason}
 		}
 	}
 
 	// A pod that the plan does not know has passed none of its checks, such as the opt-out.
 	for _, pod := range op.unplanned {
 		if !l.responds() || pod.DeletionTimestamp == nil { // else its kubelet is stopping it
-			return pod, ReasonClosureChanged
+			return pod, move.Finding{Reason: ReasonClosureChanged}
 		}
 	}
 
-	return nil, hac.applyRule(op, l, false)
+	return nil, move.Finding{Reason: hac.applyRule(op, l, false)}
 }
 
 // checkScope returns why the strict scope must not touch pod, or "".
@@ -44,7 +44,7 @@ func (hac *HAController) checkScope(pod *v1.Pod) Reason {
 	if !hac.strict {
 		return ""
 	}
-	return reasonOf(cmp.Or(move.CheckOwnScope(pod), move.CheckOwner(pod)).Reason)
+	return cmp.Or(move.CheckOwnScope(pod), move.CheckOwner(pod)).Reason
 }
 
 // applyRule returns why the operation's pods cannot leave in the node's current state, or "". stuck asks
@@ -65,7 +65,7 @@ func (hac *HAController) applyRule(op *operation, l *live, stuck bool) Reason {
 	if lacksFence && awaitsFenceTaint(op, l) {
 		return ReasonTaintRemoved
 	}
-	return reasonOf(objection.Reason)
+	return objection.Reason
 }
 
 // awaitsFenceTaint reports whether the power fence has yet to restore the taint under which a move began. It may switch

@@ -57,7 +57,7 @@ func TestPodThatNoFenceCoversIsNeverDeletedBehindOne(t *testing.T) {
 			s.failover()
 			advance(10 * time.Minute)
 			s.wrote("patch nodes n1", "evict p uid-p grace=30")
-			s.wantMessage("FailoverEnded p ", ReasonNotStopped.Sentence())
+			s.wantMessage("FailoverEnded p ", sentence(ReasonNotStopped))
 		})
 		runCase(t, name+", failed, then off", func(t *testing.T) {
 			s := setUp(t, aNode(false))
@@ -81,13 +81,13 @@ func TestMachineThatStartsAfterTheRecordKeepsItsHostPathPod(t *testing.T) {
 		close(s.fencer.hang)
 		advance(10 * time.Minute)
 		s.wantWrites(1, "fence")
-		s.wantMessage("FailoverRefused p ", ReasonUnsafeVolume.Sentence())
+		s.wantMessage("FailoverRefused p ", sentence(ReasonUnsafeVolume))
 
 		s.editNode(setReady)
 		advance(10 * time.Minute)
 		s.wantWrites(1, "evict p")
 		s.wantWrites(0, "delete")
-		s.wantMessage("FailoverEnded p ", ReasonNotStopped.Sentence())
+		s.wantMessage("FailoverEnded p ", sentence(ReasonNotStopped))
 
 		s.remove(podsGVR, "ns", "p")
 		synctest.Wait()

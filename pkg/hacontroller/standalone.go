@@ -62,8 +62,8 @@ func (hac *HAController) bind(ctx context.Context, pv string) (r *standaloneRequ
 		return nil, "it has no attachment"
 	case len(current) > 1:
 		// Nothing shows on which of the nodes the volume fails.
-		hac.refuseAll(ctx, current, pods, ReasonSeveralAttachments)
-		return nil, ReasonSeveralAttachments.Sentence()
+		hac.refuseAll(ctx, current, pods, severalAttachments)
+		return nil, hac.explain(severalAttachments)
 	case !claimed:
 		return nil, "no claim is bound to it"
 	}
@@ -87,6 +87,7 @@ func (hac *HAController) standaloneOn(node string) (requests []*standaloneReques
 	for pv, r := range hac.standalone {
 		switch {
 		case r.node != node:
+			continue
 		case attached.Has(r.va):
 			requests = append(requests, r)
 		default:
@@ -106,15 +107,15 @@ func (hac *HAController) drop(r *standaloneRequest) {
 }
 
 // refuseAll reports a refusal on the pods, or on the attachments if there are no pods.
-func (hac *HAController) refuseAll(ctx context.Context, vas []*storagev1.VolumeAttachment, pods []*v1.Pod, reason Reason) {
+func (hac *HAController) refuseAll(ctx context.Context, vas []*storagev1.VolumeAttachment, pods []*v1.Pod, why move.Finding) {
 	for _, pod := range pods {
-		hac.refuse(ctx, pod, reason, RefusedEventReason)
+		hac.refuse(ctx, pod, why, RefusedEventReason)
 	}
 	if len(pods) > 0 {
 		return
 	}
 	for _, va := range vas {
-		hac.refuse(ctx, va, reason, RefusedEventReason)
+		hac.refuse(ctx, va, why, RefusedEventReason)
 	}
 }
 
@@ -165,8 +166,8 @@ func (hac *HAController) moveStandalone(ctx context.Context, r *standaloneReques
 		return err
 	}
 
-	if pod, reason := hac.vetoStandalone(r, users); reason != "" {
-		hac.refuse(ctx, pod, reason, RefusedEventReason)
+	if pod, veto := hac.vetoStandalone(r, users); pod != nil {
+		hac.refuse(ctx, pod, veto, RefusedEventReason)
 		hac.drop(r)
 		return nil
 	}
@@ -183,7 +184,7 @@ func (hac *HAController) moveStandalone(ctx context.Context, r *standaloneReques
 		// Kubernetes would attach the volume again for a pod that still exists.
 		if len(users) > 0 {
 			for _, pod := range users {
-				hac.refuse(ctx, pod, ReasonFinalizers, RefusedEventReason)
+				hac.refuse(ctx, pod, move.Finding{Reason: ReasonFinalizers}, RefusedEventReason)
 			}
 			return nil
 		}
@@ -208,19 +209,19 @@ func (hac *HAController) finishStandalone(ctx context.Context, r *standaloneRequ
 }
 
 // vetoStandalone finds a pod that must not lose the volume.
-func (hac *HAController) vetoStandalone(r *standaloneRequest, users []*v1.Pod) (*v1.Pod, Reason) {
+func (hac *HAController) vetoStandalone(r *standaloneRequest, users []*v1.Pod) (*v1.Pod, move.Finding) {
 	for _, pod := range users {
 		switch {
 		case !hac.selector.selects(pod):
-			return pod, ReasonNotSelected
+			return pod, notSelected
 		case !r.pods.Has(pod.UID):
 			// The signal was about older pods, so one that came later is not deleted for it.
-			return pod, ReasonReplaced
+			return pod, podReplaced
 		case hac.checkScope(pod) != "":
-			return pod, hac.checkScope(pod)
+			return pod, move.Finding{Reason: hac.checkScope(pod)}
 		}
 	}
-	return nil, ""
+	return nil, move.Finding{}
 }
 
 // deleteStandalone deletes the pods that are not deleted yet.

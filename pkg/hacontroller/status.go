@@ -149,8 +149,8 @@ func (hac *HAController) describe(p *progress) (m move.Progress, underWay bool) 
 		reason, until, err = p.findFailedCall()
 	}
 
-	m.Move = status.Move{Node: p.node, Pods: sets.List(p.podNames), Volumes: s.pvs, Step: s.step, Since: s.began, Reason: string(reason)}
-	m.Why = move.Finding{Reason: reason.inTable(), Until: until}
+	m.Move = status.Move{Node: p.node, Pods: sets.List(p.podNames), Volumes: s.pvs, Step: s.step, Since: s.began}
+	m.Why = move.Finding{Reason: reason, Until: until}
 	if !until.IsZero() && hac.mayOverride(reason) {
 		m.Why.Reason = move.OverridePending
 	}

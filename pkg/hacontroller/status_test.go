@@ -134,7 +134,7 @@ func TestWithdrawnOperationIsUnderWayOnceItsPodsHaveLeft(t *testing.T) {
 		s.start()
 		s.signal("a")
 		advance(2 * DefaultEvictDeadline)
-		s.wantOperation("Evicting NotStopped", "did not stop in time")
+		s.wantOperation("Evicting PodCannotStop", "has not stopped in time")
 		s.targets.withdraw("a")
 		advance(DefaultReconcileInterval)
 		s.wantOperation("", "")

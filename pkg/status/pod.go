@@ -107,6 +107,7 @@ func (c *Coverage) add(o Outcome) {
 	case o.Result == Moves && !o.Unproven, o.Result == Delayed && !o.Unproven:
 		c.Observed++
 	case o.Result == "":
+		return // no ha-sidecar has answered for the pod
 	case c.Blocked == nil:
 		c.Blocked = map[string]int{o.Reason: 1}
 	default:

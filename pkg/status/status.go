@@ -97,6 +97,13 @@ type Breaker struct {
 	Until time.Time `json:"until,omitzero"`
 }
 
+// The values of Breaker.State. A closed breaker allows all moves, an open one none, and a half-open one trials.
+const (
+	BreakerClosed   = "closed"
+	BreakerOpen     = "open"
+	BreakerHalfOpen = "half-open"
+)
+
 // Node is a node that needs attention.
 type Node struct {
 	Name string `json:"name"`

@@ -15,11 +15,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// declaredFences returns the kinds of fence that a StorageClass can select.
-func declaredFences() []*fenceKind {
-	return slices.DeleteFunc(slices.Clone(fenceTable), func(k *fenceKind) bool { return !k.declared })
-}
-
 // buildDeclaredFences builds every kind, since a StorageClass can declare one at any time.
 func buildDeclaredFences(d deps, c *controllers) ([]task, error) {
 	flag, err := classfence.ParseFlag(d.opts.Cluster.ClassFences)
@@ -34,10 +29,10 @@ func buildDeclaredFences(d deps, c *controllers) ([]task, error) {
 	}
 
 	tasks := []task{{name: "classfence", run: c.classes.Run}, {name: "fenceproof", run: c.testResults.Run}}
-	for _, kind := range declaredFences() {
+	for _, kind := range d.opts.storageFences() {
 		more, err := kind.buildInto(d, c)
 		if err != nil {
-			return nil, fmt.Errorf("creating the %s fence: %w", kind.name, err)
+			return nil, err
 		}
 		tasks = append(tasks, more...)
 	}
@@ -51,8 +46,13 @@ func buildSidecarFence(d deps, c *controllers, kind *fenceKind) ([]task, error) 
 		return nil, err
 	}
 
+	var knowsAllAddresses func(node string) bool
+	if c.network != nil {
+		knowsAllAddresses = c.network.KnowsAllAddresses
+	}
+
 	classes := classfence.New(classfence.Config{Drivers: d.drivers, Informers: d.shared})
-	c.testResults, err = d.newTestResults(classes, classfence.Kind(kind.name), c.fences[0].knowsAllAddresses)
+	c.testResults, err = d.newTestResults(classes, classfence.Kind(kind.name), knowsAllAddresses)
 	if err != nil {
 		return nil, err
 	}
@@ -76,12 +76,12 @@ func (d deps) ownConfigMaps() coreclient.ConfigMapInterface {
 // the fence's own conditions must allow it.
 func (c *controllers) accepts(f fence) func(*storagev1.VolumeAttachment) error {
 	if c.testResults == nil || !f.kind.isStorageFence() {
-		return f.accepts
+		return f.Accepts
 	}
-	if f.accepts == nil {
+	if f.Accepts == nil {
 		return c.testResults.Accepts
 	}
-	return func(va *storagev1.VolumeAttachment) error { return cmp.Or(c.testResults.Accepts(va), f.accepts(va)) }
+	return func(va *storagev1.VolumeAttachment) error { return cmp.Or(c.testResults.Accepts(va), f.Accepts(va)) }
 }
 
 // afterTestResults makes tasks wait until the leader has tried to read the results of fence test. Otherwise it
@@ -103,50 +103,42 @@ func (c *controllers) afterTestResults(tasks []task) []task {
 // fencesInUse returns the fences that were built, without those that no StorageClass declares.
 func (c *controllers) fencesInUse() []fence {
 	return slices.DeleteFunc(slices.Clone(c.fences), func(f fence) bool {
-		return f.kind.declared && len(c.classes.Using(classfence.Kind(f.kind.name))) == 0
+		return f.Covers != nil && len(c.classes.Using(classfence.Kind(f.Name))) == 0
 	})
 }
 
 // offerOf describes a fence to failover and hacontroller, including why it cannot be used on any of the given nodes.
 func (c *controllers) offerOf(f fence, nodes []string) volume.FenceOffer {
-	offer := volume.FenceOffer{
-		Name: f.kind.name, Scope: f.kind.scope, Reaches: f.kind.reaches, Patience: f.kind.timeout, HasPeers: f.kind.hasPeers,
-		Accepts: c.accepts(f), Lasts: f.lasts, Acknowledged: f.acknowledged,
+	offer := f.FenceOffer
+	offer.Accepts = c.accepts(f)
+	if !f.kind.isMachineFence() || c.power == nil {
+		return offer
 	}
 
-	if f.reaches != nil {
-		offer.Reaches = f.reaches
-	}
-	if f.kind.declared {
-		offer.Covers = c.classes.Covers(classfence.Kind(f.kind.name))
-	}
-	if f.obstacles != nil && len(nodes) > 0 {
-		offer.Obstacles = f.obstacles(nodes)
-		offer.Remedies = f.remedies(offer.Obstacles)
-	}
-	if f.canRead != nil && len(nodes) > 0 {
-		offer.CanRead = f.canRead()
-	}
-	if f.destroyed != nil {
-		offer.Destroyed = f.destroyed()
+	offer.Destroyed = c.power.Destroyed()
+	if len(nodes) > 0 {
+		offer.Obstacles = c.power.Obstacles(nodes)
+		offer.Remedies = c.power.Remedies(offer.Obstacles)
+		offer.CanRead = c.power.CanRead()
 	}
 	return offer
-}
-
-// isDestroyed reports whether a fence knows that the machine of a deleted Node can never run again.
-func (c *controllers) isDestroyed(node string) bool {
-	return slices.ContainsFunc(c.fences, func(f fence) bool { return f.destroyed != nil && slices.Contains(f.destroyed(), node) })
 }
 
 // fenceOptions gives the storage fences to hacontroller.
 func (c *controllers) fenceOptions() (options []hacontroller.Option) {
 	for _, f := range c.fences {
-		if f.kind.declared {
-			options = append(options, hacontroller.WithOfferedFence(c.offerOf(f, nil), f.fencer))
-		} else if f.kind.isStorageFence() {
-			options = append(options, hacontroller.WithOfferedFence(volume.FenceOffer{Scope: f.kind.scope, Accepts: c.accepts(f)}, f.fencer))
+		if !f.kind.isStorageFence() {
+			continue
 		}
-		if f.kind.hasPeers {
+
+		// The record of a sidecar's fence names none, because it has only one.
+		offer := c.offerOf(f, nil)
+		if f.Covers == nil {
+			offer = volume.FenceOffer{Scope: offer.Scope, Accepts: offer.Accepts}
+		}
+		options = append(options, hacontroller.WithOfferedFence(offer, f.fencer))
+
+		if f.HasPeers {
 			options = append(options, hacontroller.WithPeers())
 		}
 	}

@@ -20,6 +20,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/networkfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/replacer"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/toleration"
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/feature"
@@ -263,6 +265,9 @@ type controllers struct {
 	surveyor    *survey.Surveyor
 	// fences are in the order in which they are tried.
 	fences []fence
+	// network and power are two of them, or nil. Other controllers ask them about whole nodes.
+	network *networkfence.Fencer
+	power   *powerfence.Controller
 	// classes knows which fence each StorageClass declares. It is nil beside a driver.
 	classes *classfence.Classes
 	// testResults has the results of fence test. It is nil in a process that can have no storage fence.

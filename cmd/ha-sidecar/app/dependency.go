@@ -5,8 +5,8 @@ import (
 
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -18,7 +18,7 @@ func (d deps) dependencyChecker(c *controllers) *dependency.Checker {
 		Client: d.clients.Work, Informers: d.shared, Drivers: d.drivers, Clock: clock.RealClock{},
 		Namespace: d.namespace, Pod: os.Getenv("POD_NAME"), LeaseDuration: d.opts.Leader.LeaseDuration,
 		Trust:          nodestate.Trust{Shutdown: policy.TrustShutdown, Deletion: policy.TrustNodeDeletion},
-		OptIn:          policy.Scope == failover.ScopeOptIn,
+		OptIn:          policy.Scope == plan.ScopeOptIn,
 		FencesVolumes:  d.usableFence().scope == volume.ScopeVolume,
 		HasDetachFence: c.detachFenced(),
 		NetworkFenced:  func() []string { return d.networkFenced(c) },

@@ -1,9 +1,11 @@
 package app
 
 import (
+	"context"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
@@ -11,26 +13,51 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/detachfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
+	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// detachFence has the driver's own attacher detach the volume, before any pod is deleted.
+// detachFence takes one volume from a node with ControllerUnpublishVolume, before any pod is deleted. To select it is the
+// user's declaration that this call revokes access.
 var detachFence = &fenceKind{
-	name: string(classfence.Detach), scope: volume.ScopeVolume, declared: true, timeout: 20 * time.Second,
-	build:  buildDetachFence,
-	rights: []permissions.Right{{Resource: "configmaps", Verbs: "get update", Namespace: permissions.OwnNamespace, Name: detachfence.ConfigMap}},
+	name: string(classfence.Detach), scope: volume.ScopeVolume,
+	besideDriver: buildOwnDetach, inCluster: buildDetachByAttacher,
+	rights: func(d deps) []permissions.Right {
+		if !d.opts.Cluster.Enabled {
+			return nil
+		}
+		return []permissions.Right{{Resource: "configmaps", Verbs: "get update", Namespace: permissions.OwnNamespace, Name: detachfence.ConfigMap}}
+	},
 }
+
+// buildOwnDetach makes the call itself, since a sidecar is the attacher.
+func buildOwnDetach(_ deps, c *controllers, f *fence) error {
+	f.fencer = unpublisher{c.attacher}
+	return nil
+}
+
+// unpublisher implements hacontroller.Fencer.
+type unpublisher struct{ attacher *attach.Controller }
+
+// Fence unpublishes through the attacher, which serializes the calls for a volume.
+func (f unpublisher) Fence(ctx context.Context, va *storagev1.VolumeAttachment) error {
+	return f.attacher.Fence(ctx, va)
+}
+
+// Unfence has nothing to lift: the next publish gives access again.
+func (f unpublisher) Unfence(context.Context, string) error { return nil }
 
 var _ hacontroller.PinningFencer = (*detachfence.Fencer)(nil)
 
-func buildDetachFence(d deps, c *controllers) (fence, error) {
+// buildDetachByAttacher has the driver's own attacher make the call.
+func buildDetachByAttacher(d deps, c *controllers, f *fence) error {
 	fencer, err := detachfence.New(detachfence.Config{
-		Client: d.clients.Work, Informers: d.shared, Namespace: d.namespace, Covers: c.classes.Covers(classfence.Detach),
+		Client: d.clients.Work, Informers: d.shared, Namespace: d.namespace, Covers: f.Covers,
 		MayBegin: func() bool { return d.opts.enforces() && len(c.classes.Using(classfence.Detach)) > 0 },
 	})
 	if err != nil {
-		return fence{}, err
+		return err
 	}
 
 	elections := d.others.Informer()
@@ -40,13 +67,19 @@ func buildDetachFence(d deps, c *controllers) (fence, error) {
 		Trust:  nodestate.Trust{Shutdown: d.opts.Failover.Policy.TrustShutdown},
 	})
 	if err != nil {
-		return fence{}, err
+		return err
 	}
 
-	return fence{
-		fencer: fencer, run: fencer.Run, accepts: fencer.Accepts, lasts: resumption.Check, acknowledged: detachfence.Acknowledged,
-		problems: fencer.Problems, waits: fencer.Waits,
-	}, nil
+	f.Patience = 20 * time.Second
+	f.Accepts = fencer.Accepts
+	f.Lasts = resumption.Check
+	f.Acknowledged = detachfence.Acknowledged
+
+	f.fencer = fencer
+	f.tasks = []task{{name: f.kind.controller(), run: fencer.Run}}
+	f.problems = fencer.Problems
+	f.waits = fencer.Waits
+	return nil
 }
 
 // detachFenced returns a function that reports whether a volume has the detach fence. It returns nil beside a driver.

@@ -93,7 +93,7 @@ func (d deps) checkDriver() ([]status.Problem, []move.Check) {
 		return problems, nil
 	}
 
-	finding := move.Finding{Reason: move.AttacherDown, Detail: "the leader's CSI driver does not work, so it cannot detach or attach a volume", Remedy: problems[0].Remedy}
+	finding := move.Finding{Reason: move.DependencyDown, Detail: "the leader's CSI driver does not work, so it cannot detach or attach a volume", Remedy: problems[0].Remedy}
 	return problems, []move.Check{func(*status.Pod, move.Scenario, status.Way) []move.Caveat {
 		return []move.Caveat{{Result: status.Blocked, Finding: finding}}
 	}}

@@ -12,9 +12,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/confirmation"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -27,7 +28,7 @@ type FailoverOptions struct {
 	MaxFailingNodes string
 	MaxSilentNodes  string
 	// Policy holds the flags that need no parsing.
-	Policy           failover.Policy
+	Policy           plan.Policy
 	EvictDeadline    time.Duration
 	EvictGraceMax    time.Duration
 	RequireProof     bool
@@ -96,15 +97,15 @@ func (o *Options) anyDrivers() volume.Drivers {
 	return volume.OneDriver("driver.example.com")
 }
 
-func (o *Options) failoverIsOff() bool { return o.Failover.Mode == string(failover.ModeOff) }
+func (o *Options) failoverIsOff() bool { return o.Failover.Mode == string(plan.ModeOff) }
 
-func (o *Options) enforces() bool { return o.Failover.Mode == string(failover.ModeEnforce) }
+func (o *Options) enforces() bool { return o.Failover.Mode == string(plan.ModeEnforce) }
 
 // policy builds the failover policy from the flags.
-func (o *Options) policy(drivers volume.Drivers) failover.Policy {
+func (o *Options) policy(drivers volume.Drivers) plan.Policy {
 	policy := o.Failover.Policy
 	policy.Drivers = drivers
-	policy.Mode = failover.Mode(o.Failover.Mode)
+	policy.Mode = plan.Mode(o.Failover.Mode)
 	policy.MaxFailingNodes = intstr.Parse(o.Failover.MaxFailingNodes)
 	if share := o.Failover.MaxSilentNodes; share != "" {
 		policy.MaxSilentNodes = intstr.Parse(share)
@@ -113,7 +114,7 @@ func (o *Options) policy(drivers volume.Drivers) failover.Policy {
 	policy.StormWindow = health.ConfirmedWithin(o.Health.Interval, o.Health.Confirmations, o.Health.ConfirmAfter)
 
 	// A user who asks for a longer pause than the default has a reason that no shortcut knows.
-	defaults := failover.DefaultPolicy("")
+	defaults := plan.DefaultPolicy()
 	policy.EarlyTrial = policy.StormCooldown <= defaults.StormCooldown
 	policy.StandbySkipsHoldOff = policy.HoldOff <= defaults.HoldOff
 	return policy
@@ -138,14 +139,14 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 		policy.FenceProblem = d.opts.fence().capability.explain()
 	}
 
-	fences, err := newFenceOffers(d, c)
+	fences, err := fenceOffers(d, c)
 	if err != nil {
 		return nil, err
 	}
 
 	cfg := failover.Config{
-		Policy: policy, Fences: fences, Verdicts: c.monitor, Leases: c.monitor, Evidence: c.monitor, Informers: d.shared,
-		Plans: c, Failing: failing, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
+		Policy: policy, Fences: fences, Health: c.monitor, Informers: d.shared,
+		OnPlan: c.notePlan, Failing: failing, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	}
 	if d.driver == nil {
 		cfg.Subject = d.clusterReference()
@@ -186,7 +187,7 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 }
 
 // buildMover creates hacontroller and its fences.
-func buildMover(d deps, c *controllers, policy failover.Policy, failing <-chan string) (tasks []task, err error) {
+func buildMover(d deps, c *controllers, policy plan.Policy, failing <-chan string) (tasks []task, err error) {
 	f := d.opts.Failover
 	decider := c.decider
 	options := []hacontroller.Option{
@@ -230,7 +231,7 @@ func buildMover(d deps, c *controllers, policy failover.Policy, failing <-chan s
 	if kind := d.usableFence(); kind.isStorageFence() {
 		tasks, err = buildSidecarFence(d, c, kind)
 		if err != nil {
-			return nil, fmt.Errorf("creating the %s fence: %w", kind.name, err)
+			return nil, err
 		}
 	} else if d.opts.Cluster.Enabled {
 		tasks, err = buildDeclaredFences(d, c)
@@ -241,7 +242,7 @@ func buildMover(d deps, c *controllers, policy failover.Policy, failing <-chan s
 	options = append(options, c.fenceOptions()...)
 
 	if d.driver == nil || d.opts.enforces() {
-		remover := confirmoff.NewRemover(d.clients.Work, d.shared.Core().V1().Nodes(), d.recorder, clock.RealClock{})
+		remover := confirmation.New(d.clients.Work, d.shared.Core().V1().Nodes(), d.recorder, clock.RealClock{})
 		tasks = append(tasks, task{name: "confirm-off", run: remover.Run})
 	}
 
@@ -257,7 +258,7 @@ func showFailover(c *controllers, r *http.Request) (any, error) {
 
 	pod := r.URL.Query().Get("pod")
 	if pod == "" {
-		return c.decider.Decisions(), nil
+		return c.decider.DebugPage(), nil
 	}
 
 	namespace, name, _ := strings.Cut(pod, "/")
@@ -267,7 +268,7 @@ func showFailover(c *controllers, r *http.Request) (any, error) {
 
 	answers, err := c.decider.Explain(namespace, name)
 	if answers == nil {
-		answers = []failover.Answer{}
+		answers = []failover.Explanation{}
 	}
 	return answers, err
 }

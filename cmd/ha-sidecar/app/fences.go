@@ -5,16 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	v1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/client-go/tools/cache"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
@@ -24,50 +20,37 @@ import (
 )
 
 // fenceTable lists the kinds of fence, the gentlest first. All that app knows of one is in the file of its name.
-var fenceTable = []*fenceKind{
-	unpublishFence,
-	detachFence,
-	networkFence,
-	addonsFence,
-	powerFence,
-}
+var fenceTable = []*fenceKind{detachFence, networkFence, powerFence}
 
 // noFence is the kind of a process without a fence.
 var noFence = &fenceKind{name: coverage.NoFence}
 
-// fenceKind is a row of fenceTable. name, scope and build are required. The name of a storage fence is a classfence.Kind.
-//
-// A storage fence runs beside a driver, where --fence selects it, unless it is declared. A machine fence is a controller
-// of ha-sidecar cluster, and has its own flags for that.
+// fenceKind is a row of fenceTable. name, scope and one way to build it are required.
 type fenceKind struct {
+	// name is a classfence.Kind for a storage fence.
 	name  string
 	scope volume.FenceScope
-	build func(deps, *controllers) (fence, error)
-	// declared marks a storage fence of ha-sidecar cluster, which a StorageClass selects. Its build may use
-	// controllers.classes.
-	declared bool
-	// hasPeers is true if the ha-sidecars of several drivers fence a node together, for a pod with volumes of each.
-	hasPeers bool
-	// timeout is how long the fence may take to answer before the move escalates to the power fence.
-	timeout time.Duration
-	// reaches returns why the fence cannot cut a node off from a volume, or nil if it can.
-	reaches func(*v1.Node, *v1.CSIPersistentVolumeSource) error
+
+	// besideDriver builds the fence in a sidecar, where --fence selects it for all volumes. It is nil if no sidecar can have it.
+	besideDriver func(deps, *controllers, *fence) error
+	// inCluster builds it in ha-sidecar cluster. There, a StorageClass selects a storage fence, and selected says whether
+	// the flags turn on a machine fence.
+	inCluster func(deps, *controllers, *fence) error
+	selected  func(*Options) bool
+
+	// capability is what a sidecar needs of its driver for the fence, or nil.
+	capability *fenceCapability
+	// rights returns those that ha-sidecar status checks. It may be nil.
+	rights func(deps) []permissions.Right
 
 	addFlags func(*Options, *pflag.FlagSet)
 	// validate also runs if the fence is not selected.
-	validate   func(*Options, *flagErrors)
-	capability *fenceCapability
+	validate func(*Options, *flagErrors)
 	// command returns a subcommand of ha-sidecar.
 	command func() *cobra.Command
-	// rights are checked by ha-sidecar status.
-	rights []permissions.Right
-	// driverRights returns the rights on objects that are named after the driver. It may be nil.
-	driverRights func(driver string) []permissions.Right
 
-	// selected reports whether the flags turn on a machine fence. Each machine fence needs it.
-	selected func(*Options) bool
-	// notInSidecar is the error for a --fence that names a machine fence. Each machine fence needs it.
-	notInSidecar string
+	// offer completes what the planner knows of a sidecar's fence even if it is not built. It may be nil.
+	offer func(*volume.FenceOffer)
 }
 
 // fenceCapability is what a fence needs of the driver. The process runs without it too, since volumes must still be attached.
@@ -83,38 +66,14 @@ type fenceCapability struct {
 
 func (c *fenceCapability) explain() string { return c.missing + ": " + c.remedy }
 
-// fence is a fence that was built. A storage fence needs fencer, and all else is optional.
+// fence is a fence of this process. A storage fence needs fencer, and its builder may leave all else out.
 type fence struct {
-	// kind is set by buildInto.
-	kind   *fenceKind
+	kind *fenceKind
+	// FenceOffer is what the planner and hacontroller know of it.
+	volume.FenceOffer
 	fencer hacontroller.Fencer
-	run    func(context.Context) error
-	// tasks run beside run.
-	tasks []task
-	// reaches replaces fenceKind.reaches, unless it is nil.
-	reaches func(*v1.Node, *v1.CSIPersistentVolumeSource) error
-	// accepts returns why the fence may not be used for a VolumeAttachment, or nil if it may.
-	accepts func(*storagev1.VolumeAttachment) error
-	// lasts returns why the fence of a VolumeAttachment might be undone later, or nil.
-	lasts func(*storagev1.VolumeAttachment) error
-	// acknowledged reports whether the storage has confirmed the fence of a VolumeAttachment.
-	acknowledged func(*storagev1.VolumeAttachment) bool
-	// cutOffNodes returns the nodes with a network fence, and whether the storage has acknowledged it.
-	cutOffNodes func() map[string]bool
-	// knowsAllAddresses reports whether a network fence would block every address of a node.
-	knowsAllAddresses func(node string) bool
-	// needRebootTest returns the nodes whose power devices only a reboot can prove.
-	needRebootTest func() []string
-	// obstacles returns, by node, why the fence may not be used there.
-	obstacles func(nodes []string) map[string]string
-	// remedies returns, by node, how to remove those obstacles. A fence has both functions, or neither.
-	remedies func(obstacles map[string]string) map[string]string
-	// stopErasesDisks reports whether a stop of a node's machine would erase its own disks.
-	stopErasesDisks func(*v1.Node) bool
-	// canRead returns a function that reports whether the fence can read the power state of a node's machine.
-	canRead func() func(node string) bool
-	// destroyed returns the deleted Nodes whose machines can never run again.
-	destroyed func() []string
+	tasks  []task
+
 	// problems, waits and caveats add what only the fence knows to ha-sidecar status.
 	problems func() []status.Problem
 	waits    func() []status.Wait
@@ -132,33 +91,42 @@ func (k *fenceKind) worksWith(caps csiclient.Capabilities) bool {
 	return k.capability == nil || k.capability.isIn(caps)
 }
 
-// buildInto adds k to the fences of the process.
-func (k *fenceKind) buildInto(d deps, c *controllers) ([]task, error) {
-	f, err := k.build(d, c)
-	if err != nil {
-		return nil, err
+// unbuilt returns the fence with what is known of it without building it.
+func (k *fenceKind) unbuilt(o *Options) fence {
+	f := fence{kind: k, FenceOffer: volume.FenceOffer{Name: k.name, Scope: k.scope}}
+	if k.offer != nil && !o.Cluster.Enabled {
+		k.offer(&f.FenceOffer)
 	}
-
-	f.kind = k
-	c.fences = append(c.fences, f)
-	slices.SortStableFunc(c.fences, func(a, b fence) int { return int(a.kind.scope - b.kind.scope) })
-
-	if f.run == nil {
-		return nil, nil
-	}
-	return append(f.tasks, task{name: k.controller(), run: f.run}), nil
+	return f
 }
 
-func sidecarFences() []*fenceKind {
-	return slices.DeleteFunc(slices.Clone(fenceTable), func(k *fenceKind) bool { return k.declared || k.isMachineFence() })
+// buildInto adds k to the fences of the process.
+func (k *fenceKind) buildInto(d deps, c *controllers) ([]task, error) {
+	f := k.unbuilt(d.opts)
+	if d.opts.Cluster.Enabled && k.isStorageFence() {
+		f.Covers = c.classes.Covers(classfence.Kind(k.name))
+	}
+
+	if err := k.builder(d.opts)(d, c, &f); err != nil {
+		return nil, fmt.Errorf("creating the %s fence: %w", k.name, err)
+	}
+
+	c.fences = append(c.fences, f)
+	slices.SortStableFunc(c.fences, func(a, b fence) int { return int(a.Scope - b.Scope) })
+	return f.tasks, nil
+}
+
+// builder returns how this kind of process builds the fence, or nil if it cannot have it.
+func (k *fenceKind) builder(o *Options) func(deps, *controllers, *fence) error {
+	if o.Cluster.Enabled {
+		return k.inCluster
+	}
+	return k.besideDriver
 }
 
 // storageFences returns those that this kind of process can have.
 func (o *Options) storageFences() []*fenceKind {
-	if o.Cluster.Enabled {
-		return declaredFences()
-	}
-	return sidecarFences()
+	return slices.DeleteFunc(slices.Clone(fenceTable), func(k *fenceKind) bool { return k.isMachineFence() || k.builder(o) == nil })
 }
 
 func machineFences() []*fenceKind {
@@ -190,7 +158,7 @@ func fenceControllers() (rows []descriptor) {
 
 // fenceChoices lists the given values of --fence and then the storage fences, for a sentence.
 func fenceChoices(names ...string) string {
-	for _, kind := range sidecarFences() {
+	for _, kind := range new(Options).storageFences() {
 		names = append(names, kind.name)
 	}
 	return alternatives(names)
@@ -214,7 +182,7 @@ func (o *Options) fence() *fenceKind {
 	}
 
 	for _, kind := range fenceTable {
-		if kind.name == o.Failover.Fence && !kind.declared {
+		if kind.name == o.Failover.Fence {
 			return kind
 		}
 	}
@@ -246,7 +214,7 @@ func (o *Options) checkFenceChoice() error {
 	case kind == noFence && o.Failover.Fence != noFence.name:
 		return fmt.Errorf("--fence=%s: must be %s", o.Failover.Fence, fenceChoices(noFence.name))
 	case kind.isMachineFence() && !o.Cluster.Enabled:
-		return fmt.Errorf("--fence=%s: %s", kind.name, kind.notInSidecar)
+		return fmt.Errorf("--fence=%s: a machine's power has one owner: run ha-sidecar cluster with --power-config, whose taint this sidecar acts on", kind.name)
 	case kind.isStorageFence() && o.Cluster.Enabled:
 		return fmt.Errorf("the fence %s cannot serve several drivers", kind.name)
 	}
@@ -261,45 +229,37 @@ func (d deps) usableFence() *fenceKind {
 	return d.opts.fence()
 }
 
-// fenceOffers implements failover.Fences. A sidecar without the attacher builds no fence, but observes as if it had.
-type fenceOffers struct {
-	own   *fenceKind
-	built *controllers
-	// others is nil beside a driver.
-	others     *coverage.Leases
-	csiDrivers cache.Store
-}
-
-func newFenceOffers(d deps, c *controllers) (failover.Fences, error) {
+// fenceOffers returns the value of failover.Config.Fences: the fences of sidecars, and then those of this process.
+func fenceOffers(d deps, c *controllers) (func(nodes []string) []volume.FenceOffer, error) {
 	// A caller of Run need not have validated the options.
 	if err := d.opts.checkFenceChoice(); err != nil {
 		return nil, err
 	}
 
-	own := d.usableFence()
-	if own.isMachineFence() && len(c.fences) == 0 {
-		return nil, fmt.Errorf("no %s fence", own.name)
+	selected := d.usableFence()
+	if selected.isMachineFence() && len(c.fences) == 0 {
+		return nil, fmt.Errorf("no %s fence", selected.name)
 	}
-	return fenceOffers{own: own, built: c, others: d.others, csiDrivers: d.shared.Storage().V1().CSIDrivers().Informer().GetStore()}, nil
-}
 
-// Offers returns the fences of sidecars, and then those of this process.
-func (f fenceOffers) Offers(nodes []string) (offers []volume.FenceOffer) {
-	if f.others != nil {
-		for _, driver := range slices.Sorted(slices.Values(f.csiDrivers.ListKeys())) {
-			if offer, ok := f.others.Offer(driver); ok {
-				offers = append(offers, offer)
+	csiDrivers := d.shared.Storage().V1().CSIDrivers().Informer().GetStore()
+	return func(nodes []string) (offers []volume.FenceOffer) {
+		if d.others != nil {
+			for _, driver := range slices.Sorted(slices.Values(csiDrivers.ListKeys())) {
+				if offer, ok := d.others.Offer(driver); ok {
+					offers = append(offers, offer)
+				}
 			}
 		}
-	}
 
-	own := f.built.fencesInUse()
-	if len(own) == 0 && f.own != noFence {
-		own = []fence{{kind: f.own}}
-	}
+		// A sidecar without the attacher builds no fence, but observes as if it had.
+		own := c.fencesInUse()
+		if len(own) == 0 && selected != noFence {
+			own = []fence{selected.unbuilt(d.opts)}
+		}
 
-	for _, built := range own {
-		offers = append(offers, f.built.offerOf(built, nodes))
-	}
-	return offers
+		for _, f := range own {
+			offers = append(offers, c.offerOf(f, nodes))
+		}
+		return offers
+	}, nil
 }

@@ -12,6 +12,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/csiclienttest"
 )
@@ -42,7 +43,10 @@ func TestStorageFenceIsOneFileAndOneRow(t *testing.T) {
 	socket := csiclienttest.Start(t).Path
 	synctest.Test(t, func(t *testing.T) {
 		f, pulled := newClusterFixture(t), make(cable)
-		addFence(t, &fenceKind{name: "cable", scope: volume.ScopeVolume, build: func(deps, *controllers) (fence, error) { return fence{fencer: pulled}, nil }})
+		addFence(t, &fenceKind{name: "cable", scope: volume.ScopeVolume, besideDriver: func(_ deps, _ *controllers, f *fence) error {
+			f.fencer = pulled
+			return nil
+		}})
 		f.startSidecar(socket, "--failover-mode=enforce", "--fence=cable", "--require-proof=false")
 		f.hangNode()
 		if f.wait(20 * time.Second); !f.podExists() {
@@ -66,15 +70,16 @@ func janitorFence(f *clusterFixture) *fenceKind {
 		name: "janitor", scope: volume.ScopeMachine,
 		addFlags: func(_ *Options, fs *pflag.FlagSet) { fs.BoolVar(&onDuty, "janitor", false, "") },
 		selected: func(*Options) bool { return onDuty },
-		build: func(_ deps, c *controllers) (fence, error) {
-			return fence{run: func(ctx context.Context) error {
+		inCluster: func(_ deps, c *controllers, built *fence) error {
+			built.tasks = []task{{name: "janitor", run: func(ctx context.Context) error {
 				wait.Until(func() {
-					if slices.Contains(c.decider.PowerOffs(), "n1") {
+					if slices.Contains(c.decider.NodesWithOrder(plan.SwitchMachineOff), "n1") {
 						f.declareOff()
 					}
 				}, time.Second, ctx.Done())
 				return nil
-			}}, nil
+			}}}
+			return nil
 		},
 	}
 }

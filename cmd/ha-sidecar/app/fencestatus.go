@@ -5,10 +5,8 @@ import (
 	"context"
 	"strings"
 
-	v1 "k8s.io/api/core/v1"
 	"k8s.io/klog/v2"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -46,10 +44,8 @@ func (c *controllers) describeTests(ctx context.Context, in *status.Instance) {
 		}
 	}
 
-	for _, f := range c.fences {
-		if f.needRebootTest != nil {
-			in.NeedRebootTest = f.needRebootTest()
-		}
+	if c.power != nil {
+		in.NeedRebootTest = c.power.NeedRebootTest()
 	}
 }
 
@@ -60,15 +56,6 @@ func (c *controllers) fenceWaits() (waits []status.Wait) {
 		}
 	}
 	return waits
-}
-
-func (c *controllers) stopErasesDisks(node *v1.Node) bool {
-	for _, f := range c.fences {
-		if f.stopErasesDisks != nil {
-			return f.stopErasesDisks(node)
-		}
-	}
-	return localdisks.ErasedByPlatform(node)
 }
 
 func (c *controllers) fenceCaveats() (checks []move.Check) {

@@ -15,6 +15,7 @@ import (
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -92,13 +93,13 @@ func parseAll(t *testing.T, args ...string) (o *Options, stderr string, err erro
 func newDeps(t *testing.T, driver *csiclienttest.Driver, opts *Options, objects ...runtime.Object) deps {
 	t.Helper()
 	client, api := connected(t, driver), fakeapi.New(objects...)
-	leases, err := kube.NewLeaseInformer(api)
+	leases, err := kubecache.NewLeaseInformer(api)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return deps{
 		opts: opts, driver: client, drivers: volume.OneDriver(client.Name()), builtFor: featuresOf(client, opts), leader: leads(true), namespace: "csi",
 		clients: &kube.Clients{Work: api, Dynamic: dynamicfake.NewSimpleDynamicClient(scheme.Scheme)},
-		shared:  kube.NewInformers(api), leases: leases, recorder: record.NewFakeRecorder(100), registry: metrics.NewKubeRegistry(),
+		shared:  kubecache.NewInformers(api), leases: leases, recorder: record.NewFakeRecorder(100), registry: metrics.NewKubeRegistry(),
 	}
 }

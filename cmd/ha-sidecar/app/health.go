@@ -117,9 +117,10 @@ func (d deps) checkProbe(c *controllers) []status.Problem {
 	f := d.opts.Failover
 	filtered := c.monitor.Evidence().Filtered
 	mayFence := d.opts.Cluster.Enabled || f.Fence != noFence.name
-	consequence := "they would not count as silent if they failed"
+	var consequence string
 	switch {
 	case f.NodeFailure == nodeLease, f.MaxSilentNodes != "":
+		consequence = "they would not count as silent if they failed"
 	case mayFence && f.ReconnectTimeout > 0:
 		consequence = "they would get no time to reconnect before a fence"
 		filtered = slices.DeleteFunc(slices.Clone(filtered), d.hasNoKubeletPort)

@@ -2,16 +2,22 @@ package app
 
 import (
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/spf13/pflag"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/networkfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/addonsfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/peerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -22,12 +28,16 @@ type NetworkFenceOptions struct {
 
 // networkFence cuts a node off from all volumes of the driver, with NetworkFence of csi-addons.
 var networkFence = &fenceKind{
-	name: string(classfence.Network), scope: volume.ScopeDriver, build: buildNetworkFence,
+	name: string(classfence.Network), scope: volume.ScopeDriver,
+	besideDriver: buildOwnNetworkFence, inCluster: buildAddonsFence,
 	addFlags: (*Options).addNetworkFenceFlags, validate: (*Options).validateNetworkFence,
-	driverRights: permissions.NetworkFence, hasPeers: true,
-	reaches: func(node *v1.Node, source *v1.CSIPersistentVolumeSource) error {
-		_, err := volume.NetworkFenceOf(node, source)
-		return err
+	rights: networkFenceRights,
+	offer: func(offer *volume.FenceOffer) {
+		offer.HasPeers = true
+		offer.Reaches = func(node *v1.Node, source *v1.CSIPersistentVolumeSource) error {
+			_, err := volume.NetworkFenceOf(node, source)
+			return err
+		}
 	},
 	capability: &fenceCapability{
 		name: "NETWORK_FENCE", isIn: csiclient.Capabilities.NetworkFence,
@@ -60,40 +70,114 @@ func (o *Options) validateNetworkFence(errs *flagErrors) {
 	errs.addIf(err != nil, "--fence-addresses: %w", err)
 }
 
-func buildNetworkFence(d deps, c *controllers) (fence, error) {
-	f, err := newNetworkFence(d, c, nil)
-	if err != nil {
-		return fence{}, err
+func networkFenceRights(d deps) (rights []permissions.Right) {
+	if d.opts.Cluster.Enabled {
+		rights = []permissions.Right{
+			{Resource: addonsfence.Fences.GroupResource().String(), Verbs: "list create patch delete"},
+			{Resource: addonsfence.Classes.GroupResource().String(), Verbs: "list"},
+		}
+	}
+	return append(rights, permissions.NetworkFence(d.drivers.Name())...)
+}
+
+// buildOwnNetworkFence calls the driver itself, and offers the fence to the sidecars of a pod's other drivers.
+func buildOwnNetworkFence(d deps, c *controllers, f *fence) error {
+	if err := buildNetworkFence(d, c, f, nil); err != nil {
+		return err
 	}
 
 	isUsable := func(va *storagev1.VolumeAttachment, node *v1.Node, source *v1.CSIPersistentVolumeSource) bool {
-		return d.opts.enforces() && c.testResults.Accepts(va) == nil && f.reaches(node, source) == nil
+		return d.opts.enforces() && c.testResults.Accepts(va) == nil && c.network.Reaches(node, source) == nil
 	}
 	offers, err := peerfence.NewOffers(d.clients.Work, d.shared, d.driver.Name(), isUsable)
-	f.tasks = []task{{name: "peerfence", run: offers.Run}}
-	return f, err
+	if err != nil {
+		return err
+	}
+
+	f.tasks = append(f.tasks, task{name: "peerfence", run: offers.Run})
+	return nil
 }
 
-// newNetworkFence builds the network fence. If cluster is nil, the fence calls the driver itself.
-func newNetworkFence(d deps, c *controllers, cluster *networkfence.Cluster) (fence, error) {
+// buildAddonsFence has kubernetes-csi-addons call the drivers.
+func buildAddonsFence(d deps, c *controllers, f *fence) error {
+	err := buildNetworkFence(d, c, f, &networkfence.Cluster{
+		Driver: addonsfence.New(d.clients.Dynamic, volume.ClusterName), Covers: f.Covers,
+		Drivers: func() []string { return d.networkFenced(c) },
+	})
+	if err != nil {
+		return err
+	}
+
+	f.Patience = 30 * time.Second
+
+	// The fence's caveats concern only the pods whose StorageClass declares it.
+	f.caveats = func() move.Check {
+		check := c.network.Caveats()
+		return func(pod *status.Pod, scenario move.Scenario, way status.Way) []move.Caveat {
+			if !d.needsNetworkFence(c, pod) {
+				return nil
+			}
+			return check(pod, scenario, way)
+		}
+	}
+	return nil
+}
+
+// buildNetworkFence does what both have in common. cluster is nil beside a driver.
+func buildNetworkFence(d deps, c *controllers, f *fence, cluster *networkfence.Cluster) error {
 	addresses, err := networkfence.ParseAddresses(d.opts.NetworkFence.Addresses)
 	if err != nil {
-		return fence{}, fmt.Errorf("reading --fence-addresses: %w", err)
+		return fmt.Errorf("reading --fence-addresses: %w", err)
 	}
 	cfg := networkfence.Config{
 		DriverName: d.drivers.Name(), Driver: d.driver, Cluster: cluster, Client: d.clients.Work, Informers: d.shared,
 		Recorder: d.recorder, IsLeader: d.leader.IsLeader, HoldOff: d.opts.attachHoldOff(),
 		Namespace: d.namespace, Dynamic: d.clients.Dynamic, Addresses: addresses,
 		NodeFailed:  c.monitor.NodeFailedEarly,
-		LostStorage: func(node string) bool { return c.decider.HasLostStorage(node) },
+		LostStorage: func(node string) bool { return c.decider.Plan().Nodes[node].LostStorage },
 	}
 
 	fencer, err := networkfence.New(cfg)
 	if err != nil {
-		return fence{}, err
+		return err
 	}
-	return fence{
-		fencer: fencer, run: fencer.Run, reaches: fencer.Reaches, acknowledged: fencer.Acknowledged, cutOffNodes: fencer.CutOffNodes,
-		problems: fencer.Problems, waits: fencer.Waits, caveats: fencer.Caveats, knowsAllAddresses: fencer.KnowsAllAddresses,
-	}, nil
+	c.network = fencer
+	f.Reaches = fencer.Reaches
+	f.Acknowledged = fencer.Acknowledged
+
+	f.fencer = fencer
+	f.tasks = []task{{name: f.kind.controller(), run: fencer.Run}}
+	f.problems = fencer.Problems
+	f.waits = fencer.Waits
+	f.caveats = fencer.Caveats
+	return nil
+}
+
+// cutOffNodes returns the nodes of the network fence, if there is one, and whether the storage has acknowledged it.
+func (c *controllers) cutOffNodes() map[string]bool {
+	if c.network == nil {
+		return nil
+	}
+	return c.network.CutOffNodes()
+}
+
+// networkFenced returns the drivers for which this process has a network fence.
+func (d deps) networkFenced(c *controllers) []string {
+	drivers := sets.New[string]()
+	if c.classes != nil {
+		for _, class := range c.classes.Using(classfence.Network) {
+			drivers.Insert(classfence.DriverOf(class))
+		}
+	} else if d.opts.Failover.Fence == string(classfence.Network) {
+		drivers.Insert(d.drivers.Name())
+	}
+	return sets.List(drivers)
+}
+
+// needsNetworkFence reports whether the StorageClass of one of the pod's volumes declares the network fence.
+func (d deps) needsNetworkFence(c *controllers, p *status.Pod) bool {
+	pod, err := d.shared.Core().V1().Pods().Lister().Pods(p.Namespace).Get(p.Name)
+	return err == nil && slices.ContainsFunc(move.CachedVolumes(d.shared)(pod), func(pv *v1.PersistentVolume) bool {
+		return c.classes.Of(pv) == classfence.Network
+	})
 }

@@ -18,8 +18,8 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/nodedeployment"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -68,7 +68,7 @@ func (o *Options) validateNodeDeployment(errs *flagErrors) {
 		"--node-deployment-base-delay=%v: must be positive, and at most --node-deployment-max-delay=%v", n.BaseDelay, n.MaxDelay)
 	errs.addIf(n.Enabled && o.Leader.Enabled && o.given("leader-election"),
 		"--leader-election with --node-deployment: every node's process acts, so there is no leader; set only one of them")
-	errs.addIf(n.Enabled && o.Failover.Mode == string(failover.ModeEnforce),
+	errs.addIf(n.Enabled && o.Failover.Mode == string(plan.ModeEnforce),
 		"--failover-mode=enforce with --node-deployment: failover does not run on each node; to move pods, run one ha-sidecar for the cluster")
 }
 

@@ -13,9 +13,9 @@ import (
 	logsapi "k8s.io/component-base/logs/api/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/capacity"
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/nodedeployment"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
 
 // The upstream sidecars' defaults apply if only one of --kube-api-qps and --kube-api-burst is set.
@@ -106,7 +106,7 @@ func addOverrideFlags(fs *pflag.FlagSet, controller string, workers *int, timeou
 
 // NewOptions returns the defaults.
 func NewOptions() *Options {
-	policy := failover.DefaultPolicy("")
+	policy := plan.DefaultPolicy()
 	return &Options{
 		CSIAddress: "/run/csi/socket", CSIMaxReceiveBytes: 16 << 20, CSIConnectTimeout: 2 * time.Minute, Controllers: []string{"*"},
 		Timeout: 15 * time.Second, WorkerThreads: 10, RetryIntervalStart: time.Second, RetryIntervalMax: 5 * time.Minute,

@@ -140,12 +140,9 @@ func (d deps) neededRights(enabled []string, c *controllers) []permissions.Need 
 	}
 
 	for _, f := range c.fencesInUse() {
-		kind := f.kind
-		rights := kind.rights
-		if kind.driverRights != nil {
-			rights = slices.Concat(rights, kind.driverRights(d.drivers.Name()))
+		if f.kind.rights != nil {
+			needs = append(needs, permissions.Need{Purpose: f.kind.controller(), Rights: f.kind.rights(d), ForMoves: true})
 		}
-		needs = append(needs, permissions.Need{Purpose: kind.controller(), Rights: rights, ForMoves: true})
 	}
 
 	if c.decider != nil {

@@ -1,41 +1,32 @@
 package app
 
 import (
-	"bufio"
-	"cmp"
-	"context"
-	"errors"
-	"fmt"
-	"io"
 	"os"
-	"os/signal"
-	"strings"
-	"syscall"
+	"slices"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
+	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
-	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // powerFence switches the machine of a failed node off.
 var powerFence = &fenceKind{
-	name: "power", scope: volume.ScopeMachine, build: buildPowerFence,
+	name: "power", scope: volume.ScopeMachine, inCluster: buildPowerFence,
 	addFlags: (*Options).addPowerFlags, validate: (*Options).validatePower, command: newPowerCommand,
-	selected:     func(o *Options) bool { return o.Cluster.PowerConfig != "" },
-	notInSidecar: "a machine's power has one owner: run ha-sidecar cluster with --power-config, whose taint this sidecar acts on",
-	rights: []permissions.Right{
-		{Resource: "configmaps", Verbs: "create", Namespace: permissions.OwnNamespace},
-		{Resource: "configmaps", Verbs: "get", Namespace: permissions.OwnNamespace, Name: powerfence.StopConfigMap},
-		{Resource: "configmaps", Verbs: "get update", Namespace: permissions.OwnNamespace, Name: powerfence.ProofsConfigMap},
-		{Resource: "configmaps", Verbs: "get update", Namespace: permissions.OwnNamespace, Name: powerfence.OffsConfigMap},
+	selected: func(o *Options) bool { return o.Cluster.PowerConfig != "" },
+	rights: func(deps) []permissions.Right {
+		return []permissions.Right{
+			{Resource: "configmaps", Verbs: "create", Namespace: permissions.OwnNamespace},
+			{Resource: "configmaps", Verbs: "get", Namespace: permissions.OwnNamespace, Name: powerfence.StopConfigMap},
+			{Resource: "configmaps", Verbs: "get update", Namespace: permissions.OwnNamespace, Name: powerfence.ProofsConfigMap},
+			{Resource: "configmaps", Verbs: "get update", Namespace: permissions.OwnNamespace, Name: powerfence.OffsConfigMap},
+		}
 	},
 }
 
@@ -46,121 +37,49 @@ func (o *Options) addPowerFlags(fs *pflag.FlagSet) {
 // validatePower ignores the file while failover is off, so that a bad file cannot keep a user from turning failover off.
 func (o *Options) validatePower(errs *flagErrors) {
 	if o.Cluster.PowerConfig != "" && !o.failoverIsOff() {
-		err := powerfence.CheckFile(o.Cluster.PowerConfig)
+		err := power.CheckFile(o.Cluster.PowerConfig)
 		errs.addIf(err != nil, "--power-config: %w", err)
 	}
 }
 
-func buildPowerFence(d deps, c *controllers) (fence, error) {
-	power, err := powerfence.New(powerfence.Config{
+func buildPowerFence(d deps, c *controllers, f *fence) error {
+	controller, err := powerfence.New(powerfence.Config{
 		File: d.opts.Cluster.PowerConfig, MaxFailingNodes: d.opts.policy(d.drivers).MaxFailingNodes, Namespace: d.namespace, NodeName: os.Getenv(envNodeName),
-		Planner: planner{c}, InMaintenance: func() []string { return c.decider.InMaintenance() }, Heartbeats: c.monitor, IsLeader: d.leader.IsLeader,
+		Planner: planner{c}, Heartbeats: c.monitor, IsLeader: d.leader.IsLeader,
 		MaxSilentNodes: d.opts.policy(d.drivers).MaxSilentNodes, Evidence: c.monitor, NoteDestroyed: c.monitor.NoteDestroyed,
 		ReconnectTimeout: d.opts.Failover.ReconnectTimeout,
-		Reboots:          func() []string { return c.decider.Reboots() },
 		Client:           d.clients.Work, Informers: d.shared, LeaseInformer: d.leases, Recorder: d.recorder, Subject: d.clusterReference(), Registry: d.registry,
 	})
 	if err != nil {
-		return fence{}, err
+		return err
 	}
-	return fence{run: power.Run, obstacles: power.Obstacles, remedies: power.Remedies, stopErasesDisks: power.StopErasesDisks, canRead: power.CanRead, destroyed: power.Destroyed, problems: power.Problems, needRebootTest: power.NeedRebootTest, waits: power.Waits, caveats: power.Caveats}, nil
+	c.power = controller
+	f.tasks = []task{{name: f.kind.controller(), run: controller.Run}}
+	f.problems = controller.Problems
+	f.waits = controller.Waits
+	f.caveats = controller.Caveats
+	return nil
 }
 
 // planner forwards to failover, which is built later because it asks the power fence for obstacles.
 type planner struct{ built *controllers }
 
-// PowerOffs implements powerfence.Planner.
-func (p planner) PowerOffs() []string { return p.built.decider.PowerOffs() }
-
-// HasPodsToMove implements powerfence.Planner.
-func (p planner) HasPodsToMove(node string) bool { return p.built.decider.HasPodsToMove(node) }
-
-func newPowerCommand() *cobra.Command {
-	var file, kubeconfig, namespace string
-	var reboot, dryRun, forPlugin bool
-	test := &cobra.Command{
-		Use:   "test NODE",
-		Short: "Prove that the power devices of a node are its own",
-		Long: "test asks each built-in agent of a node for its machine, and compares that with the Node. This needs no drain.\n\n" +
-			"With each device that this does not prove, it switches the cordoned and drained node off, checks that the\n" +
-			"node stops renewing its Lease, switches it on, and waits for a new boot. Run it where the agents are installed.\n" +
-			"The result is stored, and ha-sidecar cluster never uses an entry that has failed.\n" +
-			"If such an entry is wrong, this switches off another machine for some minutes.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) != 1 || file == "" {
-				return &UsageError{errors.New("give the name of one node, and --power-config")}
-			}
-			if err := powerfence.CheckFile(file); err != nil {
-				return &UsageError{fmt.Errorf("--power-config: %w", err)}
-			}
-
-			// The machine may have the API server that carries this output, or the one that this process uses.
-			signal.Ignore(syscall.SIGPIPE)
-			if err := kube.DropDeadConnectionsSoon(); err != nil {
-				return err
-			}
-			ctx, stop := context.WithCancel(cmd.Context())
-			defer stop()
-			if forPlugin {
-				go awaitCtrlC(cmd.InOrStdin(), stop)
-			}
-
-			clients, err := kube.NewClients(ctx, kube.Config{Kubeconfig: kubeconfig, UserAgent: "ha-sidecar-power-test/" + version.Get().Version})
-			if err != nil {
-				return err
-			}
-			namespace = cmp.Or(namespace, ownNamespace())
-			if namespace == "" {
-				namespace, err = findClusterNamespace(ctx, clients.Work)
-				if err != nil {
-					return err
-				}
-			}
-
-			node := strings.TrimPrefix(strings.ToLower(args[0]), "node/")
-			return powerfence.Proof{File: file, Node: node, Namespace: namespace, OwnNode: os.Getenv(envNodeName), Client: clients.Work, Out: cmd.OutOrStdout(), Reboot: reboot, DryRun: dryRun}.Run(ctx)
-		},
-	}
-	test.Flags().StringVar(&file, "power-config", "", "file with the nodes' power devices")
-	test.Flags().StringVar(&kubeconfig, "kubeconfig", os.Getenv("KUBECONFIG"), "path of a kubeconfig; empty: the Pod's ServiceAccount")
-	test.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of ha-sidecar cluster, which gets the result; empty: the Pod's, or that of its Lease")
-	test.Flags().BoolVar(&reboot, "reboot", false, "switch the drained node off and on even if its agent names its machine")
-	test.Flags().BoolVar(&dryRun, "dry-run", false, "only check that the machine may be switched off once its node is drained")
-	test.Flags().BoolVar(&forPlugin, "stdin", false, "take Ctrl-C from the standard input, as the kubectl plugin sends it")
-	test.Flags().Lookup("stdin").Hidden = true
-
-	power := &cobra.Command{
-		Use:   "power",
-		Short: "Work with the power devices of ha-sidecar cluster",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return &UsageError{fmt.Errorf("unknown command %q; the only one is test", args[0])}
-			}
-			return cmd.Help()
-		},
-	}
-	power.AddCommand(test)
-	return power
+// NodesWithOrder implements powerfence.Planner.
+func (p planner) NodesWithOrder(order plan.MachineOrder) []string {
+	return p.built.decider.NodesWithOrder(order)
 }
 
-// awaitCtrlC calls interrupt when in has the character of Ctrl-C. An exec carries no signal, and the end of its input may
-// only mean that the connection is lost.
-func awaitCtrlC(in io.Reader, interrupt func()) {
-	if _, err := bufio.NewReader(in).ReadString(text.CtrlC); err == nil {
-		interrupt()
-	}
+// Plan implements powerfence.Planner.
+func (p planner) Plan() plan.Plan { return p.built.decider.Plan() }
+
+// isDestroyed reports whether the power fence knows that the machine of a deleted Node can never run again.
+func (c *controllers) isDestroyed(node string) bool {
+	return c.power != nil && slices.Contains(c.power.Destroyed(), node)
 }
 
-// findClusterNamespace finds the namespace of ha-sidecar cluster by its Lease. It returns "" if that is not installed.
-func findClusterNamespace(ctx context.Context, client kubernetes.Interface) (string, error) {
-	leases, err := client.CoordinationV1().Leases(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + clusterLease})
-	switch {
-	case err != nil:
-		return "", fmt.Errorf("finding the namespace of ha-sidecar cluster, which --namespace can name: %w", err)
-	case len(leases.Items) > 1:
-		return "", &UsageError{fmt.Errorf("several namespaces have a Lease %s: name that of ha-sidecar cluster with --namespace", clusterLease)}
-	case len(leases.Items) == 0:
-		return "", nil
+func (c *controllers) stopErasesDisks(node *v1.Node) bool {
+	if c.power == nil {
+		return localdisks.ErasedByPlatform(node)
 	}
-	return leases.Items[0].Namespace, nil
+	return c.power.StopErasesDisks(node)
 }

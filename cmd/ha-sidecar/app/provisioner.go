@@ -291,11 +291,13 @@ func showProvisioner(c *controllers, r *http.Request) (any, error) {
 func atMost[T any](all []T, wanted func(T) bool) (kept []T, leftOut int) {
 	kept = []T{}
 	for _, one := range all {
-		switch {
-		case !wanted(one):
-		case len(kept) < maxListed:
+		if !wanted(one) {
+			continue
+		}
+
+		if len(kept) < maxListed {
 			kept = append(kept, one)
-		default:
+		} else {
 			leftOut++
 		}
 	}

@@ -5,8 +5,8 @@ import (
 
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/replacer"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
 
 // buildReplacer creates the controller that replaces the pods which a move needs, such as a csi-attacher or a webhook, if
@@ -18,9 +18,9 @@ func buildReplacer(d deps, c *controllers) ([]task, error) {
 
 	checker := d.dependencyChecker(c)
 	r, err := replacer.New(replacer.Config{
-		Troubles: c.decider.Troubles, StillFailed: c.monitor.NodeStillFailed, IsLeader: func() bool { return d.leader.IsLeader() },
+		Plan: c.decider.Plan, StillFailed: c.monitor.NodeStillFailed, IsLeader: func() bool { return d.leader.IsLeader() },
 		Needs: checker.Needs, ControllerPlugins: checker.ControllerPlugins, CutOffNodes: c.cutOffNodes,
-		OptInOnly: d.opts.Failover.Policy.Scope == failover.ScopeOptIn,
+		OptInOnly: d.opts.Failover.Policy.Scope == plan.ScopeOptIn,
 		Client:    d.clients.Work, Informers: d.shared, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	})
 	if err != nil {
@@ -31,19 +31,9 @@ func buildReplacer(d deps, c *controllers) ([]task, error) {
 	return []task{{name: "replacer", run: r.Run}}, nil
 }
 
-// NotePlan forwards to the replacer, which is built after failover.
-func (c *controllers) NotePlan(troubles failover.Troubles) {
+// notePlan forwards to the replacer, which is built after failover.
+func (c *controllers) notePlan(p plan.Plan) {
 	if c.replacer != nil {
-		c.replacer.Note(troubles)
+		c.replacer.Note(p)
 	}
-}
-
-// cutOffNodes returns the nodes of the network fence, if there is one.
-func (c *controllers) cutOffNodes() map[string]bool {
-	for _, f := range c.fences {
-		if f.cutOffNodes != nil {
-			return f.cutOffNodes()
-		}
-	}
-	return nil
 }

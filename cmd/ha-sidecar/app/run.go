@@ -17,6 +17,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/httpserver"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/standin"
@@ -226,11 +227,11 @@ func (p *process) watchDriver(group *runner.Group, d deps, built *controllers) {
 // newInformers gives d its informers and drivers. It returns the informers that are no part of the factory,
 // as far as the enabled controllers use them: the chart grants no access to the others.
 func (p *process) newInformers(d *deps) (own map[string]cache.SharedIndexInformer, err error) {
-	d.shared = kube.NewInformers(d.clients.Work)
+	d.shared = kubecache.NewInformers(d.clients.Work)
 	d.drivers = volume.OneDriver(p.name())
 	own = map[string]cache.SharedIndexInformer{}
 
-	d.leases, err = kube.NewLeaseInformer(d.clients.Work)
+	d.leases, err = kubecache.NewLeaseInformer(d.clients.Work)
 	if err != nil {
 		return nil, err
 	}

@@ -19,9 +19,9 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -31,7 +31,7 @@ import (
 func buildSurvey(d deps, c *controllers) ([]task, error) {
 	outages, err := outage.New(outage.Config{
 		Drivers: d.drivers, Health: c.monitor, Failover: c.decider, Operations: c.operations, FenceWaits: c.fenceWaits, StopErasesDisks: c.stopErasesDisks,
-		OptIn: d.opts.Failover.Policy.Scope == failover.ScopeOptIn, OverridesBudgets: d.opts.Failover.OverridePDB,
+		OptIn: d.opts.Failover.Policy.Scope == plan.ScopeOptIn, OverridesBudgets: d.opts.Failover.OverridePDB,
 		MayWrite: func() bool { return c.mover != nil && d.opts.enforces() && d.leader.IsLeader() },
 		Client:   d.clients.Work, Informers: d.shared, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	})
@@ -47,7 +47,7 @@ func buildSurvey(d deps, c *controllers) ([]task, error) {
 		Drivers: d.drivers, Failover: c.decider, Operations: c.operations, Unmonitored: c.monitor.Unmonitored,
 		Problems: func() []status.Problem { return d.processProblems(c) }, Caveats: c.fenceCaveats,
 		ProcessCaveats: func() []move.Check { return d.processCaveats(c) },
-		Observes:       d.opts.Failover.Mode == string(failover.ModeObserve), OverridesBudgets: d.opts.Failover.OverridePDB,
+		Observes:       d.opts.Failover.Mode == string(plan.ModeObserve), OverridesBudgets: d.opts.Failover.OverridePDB,
 		Dependencies: d.dependencyChecker(c).Check,
 		Outages:      outages.Now, LowerOrdinalDown: outages.LowerOrdinalDown, FenceWaits: c.fenceWaits,
 		DriverReports: d.driverMovesPods(), PreventsSecondWriter: c.preventsSecondWriter,
@@ -150,7 +150,7 @@ type reporter struct {
 // mode returns the failover mode that is in effect. It is off if the failover controller is disabled.
 func (r *reporter) mode() string {
 	if r.built.decider == nil {
-		return string(failover.ModeOff)
+		return string(plan.ModeOff)
 	}
 	return r.opts.Failover.Mode
 }

@@ -73,8 +73,8 @@ func ControllerEnabled(items []string, name string, optIn bool) bool {
 	return byDefault || slices.Contains(items, name)
 }
 
-// trimArgs keeps what the functions below need.
-func trimArgs(c *v1.Container) (args []string) {
+// TrimArgs returns only the flags that NeverReconciles and EnablesFencing read, for a cached pod.
+func TrimArgs(c *v1.Container) (args []string) {
 	if EnablesFencing(*c) {
 		args = append(args, "--enable-fencing")
 	}

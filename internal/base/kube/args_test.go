@@ -32,7 +32,7 @@ func TestFlagsOfOtherProgramsSurviveTrimming(t *testing.T) {
 		"--reconcile-sync":                           {},
 	} {
 		whole := v1.Container{Command: []string{"/program"}, Args: strings.Fields(line)}
-		for _, c := range []v1.Container{whole, {Args: trimArgs(&whole)}} {
+		for _, c := range []v1.Container{whole, {Args: TrimArgs(&whole)}} {
 			if EnablesFencing(c) != want.fences || NeverReconciles(c) != want.neverReconciles {
 				t.Errorf("%q, from %q: want %+v", c.Args, line, want)
 			}

@@ -71,6 +71,8 @@ func NewCompactIndex[T any](informer cache.SharedIndexInformer, name string, key
 	}, nil
 }
 
+var seed = maphash.MakeSeed()
+
 func bucket(key string) string { return strconv.FormatUint(maphash.String(seed, key)%buckets, 36) }
 
 // PodsByClaim indexes pods by the "namespace/name" of their claims.

@@ -1,5 +1,5 @@
-// Package kube has the Kubernetes helpers that controllers share: clients, informers with small caches,
-// indexes, JSON patches and accessors for objects.
+// Package kube has the Kubernetes helpers that controllers share: clients, indexes, JSON patches, and
+// accessors for objects and for the flags of containers.
 package kube
 
 import (
@@ -113,4 +113,9 @@ func CSISource(pv *v1.PersistentVolume) *v1.CSIPersistentVolumeSource {
 func IsOlder(a, b metav1.Object) bool {
 	order, err := resourceversion.CompareResourceVersion(a.GetResourceVersion(), b.GetResourceVersion())
 	return err == nil && order < 0
+}
+
+// ClaimOf names the claim of a PersistentVolume that has a claimRef.
+func ClaimOf(pv *v1.PersistentVolume) types.NamespacedName {
+	return types.NamespacedName{Namespace: pv.Spec.ClaimRef.Namespace, Name: pv.Spec.ClaimRef.Name}
 }

@@ -50,7 +50,11 @@ func TestNodeAndPodAccessors(t *testing.T) {
 	if !VolumeInUse(node, "a") || VolumeInUse(node, "b") {
 		t.Error("VolumeInUse() is wrong")
 	}
-	pod := needed()
+	pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "b"}, Spec: v1.PodSpec{Volumes: []v1.Volume{
+		{Name: "data", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "c"}}},
+		{Name: "scratch", VolumeSource: v1.VolumeSource{Ephemeral: &v1.EphemeralVolumeSource{}}},
+		{Name: "raw", VolumeSource: v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/x"}}},
+	}}}
 	if diff := cmp.Diff(map[string]string{"data": "c", "scratch": "b-scratch"}, ClaimNames(pod)); diff != "" {
 		t.Errorf("ClaimNames() (-want +got):\n%s", diff)
 	}
@@ -60,6 +64,7 @@ func TestNodeAndPodAccessors(t *testing.T) {
 			t.Errorf("Finished() = %v for %s", !want, phase)
 		}
 	}
+	pod.Annotations = map[string]string{v1.MirrorPodAnnotationKey: "x"}
 	if !IsMirror(pod) || IsMirror(&v1.Pod{}) {
 		t.Error("IsMirror() is wrong")
 	}

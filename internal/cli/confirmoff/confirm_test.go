@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/utils/clock"
 
+	controller "github.com/ha-sidecar/ha-sidecar/internal/controller/confirmation"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -74,11 +75,11 @@ func TestDryRunAndOtherAnswersChangeNothing(t *testing.T) {
 }
 
 func TestConfirmationEndsWhenTheMachineRuns(t *testing.T) {
-	for event, start := range map[string]func(*fakeapi.Server){EventEnded: boot, EventWrong: report} {
+	for event, start := range map[string]func(*fakeapi.Server){controller.EventEnded: boot, controller.EventWrong: report} {
 		synctest.Test(t, func(t *testing.T) {
 			api, recorder := silentNode(), record.NewFakeRecorder(2)
 			informers := fakeapi.NewInformers(api)
-			go NewRemover(api, informers.Core().V1().Nodes(), recorder, clock.RealClock{}).Run(t.Context())
+			go controller.New(api, informers.Core().V1().Nodes(), recorder, clock.RealClock{}).Run(t.Context())
 			informers.Start(t.Context().Done())
 			t.Cleanup(informers.Shutdown)
 			_, err := confirm(t, api, "n1\n", false)

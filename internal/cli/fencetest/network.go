@@ -13,7 +13,6 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/addonsfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceaddress"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 // fenceOwner keeps the test's NetworkFence objects apart from the leader's.
@@ -38,7 +37,7 @@ func (t *test) chooseAddresses(ctx context.Context, node *v1.Node, driver string
 	}
 	own := fenceaddress.Of(node, reports[node.Name], stated, published[node.Name])
 	if !own.IsComplete() {
-		t.Step("Warning: node %s may have further addresses, which no pass rules out; %s", node.Name, move.AddressAssumed.Row().Remedy)
+		t.Step("Warning: node %s may have further addresses, which no pass rules out; %s", node.Name, fenceaddress.StateAddresses)
 	}
 	return fenceaddress.Choose(own, all, func(string) (bool, error) { return true, nil })
 }

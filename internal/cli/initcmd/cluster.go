@@ -22,6 +22,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
@@ -131,7 +132,7 @@ func fillCaches(ctx context.Context, client kubernetes.Interface, caches informe
 	} {
 		store := r.into.Informer().GetStore()
 		err := pager.New(r.list).EachListItemWithAlloc(ctx, metav1.ListOptions{}, func(obj runtime.Object) error {
-			trimmed, err := kube.Trim(obj)
+			trimmed, err := kubecache.Trim(obj)
 			if err != nil {
 				return err
 			}

@@ -8,7 +8,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 func TestNothingIsOverwrittenWithoutForce(t *testing.T) {
@@ -52,7 +52,7 @@ func TestOutletsAreAddedToAnInstallationWithoutNewValues(t *testing.T) {
 		t.Errorf("init has written %v", files)
 	}
 
-	if _, err := powerfence.ReadFileForImage("ha/power.yaml"); err == nil {
+	if _, err := power.ReadFileForImage("ha/power.yaml"); err == nil {
 		t.Error("the file is accepted with its blanks")
 	}
 	filled := strings.NewReplacer("agent: ''", "agent: fence_netio", "''", "x").Replace(contentOf(t, "ha/power.yaml"))
@@ -60,9 +60,9 @@ func TestOutletsAreAddedToAnInstallationWithoutNewValues(t *testing.T) {
 		filled = strings.Replace(filled, "plug: x", "plug: "+plug, 1)
 	}
 	must(t, os.WriteFile("ha/power.yaml", []byte(filled), 0o600))
-	content, err := powerfence.ReadFileForImage("ha/power.yaml")
+	content, err := power.ReadFileForImage("ha/power.yaml")
 	must(t, err)
-	if strings.Count(filled, "outlet: true") != 3 || !powerfence.NeedsLargerImage(content) {
+	if strings.Count(filled, "outlet: true") != 3 || !power.NeedsLargerImage(content) {
 		t.Errorf("want three outlets that need the larger image:\n%s", filled)
 	}
 }

@@ -135,7 +135,8 @@ func (p *planner) checkControlPlane() {
 func (p *planner) addProblems() {
 	for _, problem := range p.problems {
 		switch problem.Code {
-		case status.ShutdownNotTrusted, status.DeletionNotTrusted: // the values offer these choices
+		case status.ShutdownNotTrusted, status.DeletionNotTrusted:
+			continue // the values offer these choices
 		case status.WebhookUnchecked: // its remedy is about the chart's roles, not the user's
 			p.advice = append(p.advice, sentence(problem.Message))
 		default:
@@ -172,6 +173,7 @@ func (g *groups) sentences(kind string) (lines []string) {
 func named(kind string, names []string) string {
 	switch {
 	case len(names) == 1:
+		return kind + " " + names[0]
 	case strings.HasSuffix(kind, "s"):
 		kind += "es"
 	default:

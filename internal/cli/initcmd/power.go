@@ -48,8 +48,13 @@ var patterns = []struct {
 func entriesFor(machines []machine) []entry {
 	var byPattern, byName []entry
 	for _, m := range machines {
-		switch e, fits := patternFor(m); {
-		case m.platform.agent == "":
+		e, fits := patternFor(m)
+		// No agent is known for this machine, so the user writes its entry.
+		if m.platform.agent == "" {
+			continue
+		}
+
+		switch {
 		case !fits:
 			byName = append(byName, entry{node: m.Name, agent: m.platform.agent, own: parametersOf(m)})
 		case !slices.ContainsFunc(byPattern, func(other entry) bool { return other.providerID == e.providerID }):

@@ -67,8 +67,13 @@ func (p *plan) addEnv(c *v1.Container, s *sidecar) error {
 			from.ResourceFieldRef.ContainerName = ""
 		}
 		isInFlags := variable.ValueFrom == nil && strings.Contains(strings.Join(commandLine(s.Container), " "), "$("+variable.Name+")")
-		switch earlier := slices.IndexFunc(c.Env, sameName); {
-		case slices.ContainsFunc(s.Env[i+1:], sameName): // the last one counts
+		earlier := slices.IndexFunc(c.Env, sameName)
+		// Of two variables with one name, the last one counts.
+		if slices.ContainsFunc(s.Env[i+1:], sameName) {
+			continue
+		}
+
+		switch {
 		case variable.Name == "GOMEMLIMIT", variable.Name == "GOMAXPROCS":
 			p.notef("The variable %s of %s is left out, because ha-sidecar derives it from its own limits.", variable.Name, s)
 		case earlier < 0:

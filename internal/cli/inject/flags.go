@@ -129,6 +129,7 @@ func (p *plan) translateFlags() error {
 			case translated[name] != "":
 				p.flags[translated[name]] = own[name]
 			case ofProcess, slices.Contains(separateFlags, name):
+				continue // joinProcessFlags and other steps of the plan translate these
 			case slices.Contains(droppedFlags, name):
 				dropped = append(dropped, "--"+name+" of "+s.Name)
 			default:

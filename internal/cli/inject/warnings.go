@@ -76,6 +76,7 @@ func (p *plan) warnOfUselessFailover() (lines []string) {
 
 	switch fence := p.flags.valueOr("fence", "none"); {
 	case fence == "none":
+		return lines
 	case fence == "network":
 		lines = append(lines, p.warnOfAddonsSocket()...)
 	case known.DetachLeavesAccess():

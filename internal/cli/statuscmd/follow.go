@@ -49,6 +49,7 @@ func (c *cluster) followLeader(ctx context.Context, lease *coordinationv1.Lease,
 			cancel()
 			return c.followLeader(ctx, current, query)
 		case failed == nil:
+			continue // the leader may still answer
 		case renewed, ctx.Err() != nil:
 			return failed.report, failed.err
 		}

@@ -85,14 +85,15 @@ func (sc screen) showAll(s status.Status) {
 		sc.showInstance(in)
 	}
 	sc.breakersClosed = !slices.ContainsFunc(s.Instances, func(in status.Instance) bool { return strings.HasSuffix(in.Breaker.State, "open") })
-	switch {
-	case len(s.Instances) == 0:
-	case len(s.Pods) == 0 && !allSurveyed(s):
-		sc.heading("It is not known which pods are protected")
-	case sc.about.pod != "":
-		sc.showPod(s)
-	default:
-		sc.showProtection(s)
+	if len(s.Instances) > 0 {
+		switch {
+		case len(s.Pods) == 0 && !allSurveyed(s):
+			sc.heading("It is not known which pods are protected")
+		case sc.about.pod != "":
+			sc.showPod(s)
+		default:
+			sc.showProtection(s)
+		}
 	}
 	sc.showMoves(moves)
 	sc.showWaits(waits)

@@ -62,14 +62,15 @@ func repeatsOutage(p status.Problem, down []status.Outage) bool {
 }
 
 func (sc screen) showDown(s status.Status) {
-	switch title := sc.paint(bold, "Down now: "+Count(len(s.Down), "pod")); {
-	case len(s.Down) == 0:
-	case slices.ContainsFunc(s.Down, mayNeedUser):
-		sc.line("%s", title)
-	case s.DownElsewhere > 0:
-		sc.line("%s. No action is needed in this namespace.", title)
-	default:
-		sc.line("%s. No action is needed.", title)
+	if len(s.Down) > 0 {
+		switch title := sc.paint(bold, "Down now: "+Count(len(s.Down), "pod")); {
+		case slices.ContainsFunc(s.Down, mayNeedUser):
+			sc.line("%s", title)
+		case s.DownElsewhere > 0:
+			sc.line("%s. No action is needed in this namespace.", title)
+		default:
+			sc.line("%s. No action is needed.", title)
+		}
 	}
 	paging := slices.DeleteFunc(slices.Clone(s.Down), func(o status.Outage) bool { return !o.Pages })
 	others := slices.DeleteFunc(slices.Clone(s.Down), func(o status.Outage) bool { return o.Pages })
@@ -144,6 +145,7 @@ func remedyOf(group []status.Outage) string {
 	for _, o := range group {
 		switch {
 		case adviceOf(o) == adviceOf(first):
+			continue
 		case withoutNames(adviceOf(o), o.Node) == withoutNames(adviceOf(first), first.Node):
 			repeat = "for each node, as for " + first.Node + ": "
 		default:

@@ -66,11 +66,10 @@ func (o *options) printFrame(out io.Writer, s status.Status, about subject, redr
 	if redraws {
 		frame.WriteString(clearScreen)
 	}
-	switch o.output {
-	case "json":
-	case "yaml":
+	// JSON documents need no separator.
+	if o.output == "yaml" {
 		frame.WriteString("---\n")
-	default:
+	} else if o.output != "json" {
 		frame.WriteString(o.clock.Now().UTC().Format("--- 15:04:05 UTC\n"))
 	}
 	if err := o.print(&frame, o.printerFor(out), s, about); err != nil {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 )
 
 // newInformer watches our objects. It is not in the shared factory: no other controller needs it, and without
@@ -34,7 +35,7 @@ func newInformer(cfg Config, access *access) (cache.SharedIndexInformer, error) 
 	}
 
 	informer := cache.NewSharedIndexInformer(cache.ToListWatcherWithWatchListSemantics(lw, cfg.Client), &storagev1.CSIStorageCapacity{}, 0, cache.Indexers{})
-	if err := informer.SetTransform(kube.Trim); err != nil {
+	if err := informer.SetTransform(kubecache.Trim); err != nil {
 		return nil, fmt.Errorf("setting the transform of the informer for CSIStorageCapacity: %w", err)
 	}
 

@@ -21,6 +21,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/internal/plan/placement"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -68,7 +69,7 @@ func newCaches(drivers volume.Drivers, f informers.SharedInformerFactory) (*cach
 		return nil
 	})
 	c.volumesByHandle, errs[2] = kube.NewIndex(core.PersistentVolumes().Informer(), "failover/handle/"+drivers.Name(), func(pv *v1.PersistentVolume) []string {
-		if handle, ours := handleOf(pv, drivers); ours {
+		if handle := drivers.HandleOf(kube.CSISource(pv)); handle != "" {
 			return []string{string(handle)}
 		}
 		return nil
@@ -80,10 +81,10 @@ func newCaches(drivers volume.Drivers, f informers.SharedInformerFactory) (*cach
 }
 
 // snapshot reads the objects that the verdicts concern, and those of more nodes. Missing objects are left out.
-func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict, m Memory, more ...string) Snapshot {
+func (c *caches) snapshot(p plan.Policy, started time.Time, verdicts []volume.Verdict, m plan.Memory, more ...string) plan.Snapshot {
 	all, _ := c.nodes.List(labels.Everything())
-	s := Snapshot{
-		Policy: p, Synced: true, Started: started, Verdicts: verdicts, Memory: m,
+	s := plan.Snapshot{
+		Policy: p, Started: started, Verdicts: verdicts, Memory: m,
 		Nodes: make(map[string]*v1.Node, len(all)), CSINodes: make(map[string]*storagev1.CSINode, len(all)), Namespaces: map[string]*v1.Namespace{},
 		Volumes: map[string]*v1.PersistentVolume{}, Claims: map[types.NamespacedName]*v1.PersistentVolumeClaim{},
 		Pods: map[string][]*v1.Pod{}, Attachments: map[string][]*storagev1.VolumeAttachment{}, Classes: map[string]*storagev1.StorageClass{},
@@ -112,7 +113,7 @@ func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict
 		nodes[name] = true
 	}
 	for _, node := range all {
-		if mayNotCount(node) {
+		if plan.MayNotCount(node) {
 			nodes[node.Name] = true
 		}
 	}
@@ -132,27 +133,29 @@ func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict
 		c.addNode(&s, name)
 	}
 
-	// Only a move or a hold needs the rest of the cluster, and the pods that wait for a node.
+	// The rest of the cluster is read when the planner asks for it.
+	rest := c.objects(&s)
+	s.PodsOfClaim = rest.podsOfClaim
+	s.PodNamed = rest.podNamed
+	s.AllVolumes = rest.allVolumes
+
+	// Only a move or a hold needs the pods that wait for a node.
 	if len(nodes) > 0 || held {
-		rest := c.objects(&s)
 		s.Cluster = placement.New(rest)
-		s.PodsOfClaim = rest.podsOfClaim
-		s.PodNamed = rest.podNamed
-		s.AllVolumes = rest.allVolumes
 		c.addNode(&s, "")
 		s.Pods[""] = slices.DeleteFunc(s.Pods[""], func(pod *v1.Pod) bool { return len(pod.Spec.SchedulingGates) > 0 })
 	}
 
 	// A fence affects every PersistentVolume with the same handle.
 	for _, pv := range slices.Collect(maps.Values(s.Volumes)) {
-		if handle, ours := handleOf(pv, c.drivers); ours {
+		if handle := c.drivers.HandleOf(kube.CSISource(pv)); handle != "" {
 			c.addVolumes(&s, handle)
 		}
 	}
 
 	for _, pv := range slices.Collect(maps.Values(s.Volumes)) {
 		if pv.Spec.ClaimRef != nil {
-			c.addClaim(&s, claimOf(pv))
+			c.addClaim(&s, kube.ClaimOf(pv))
 			c.addNamespace(&s, pv.Spec.ClaimRef.Namespace)
 		}
 	}
@@ -162,7 +165,7 @@ func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict
 }
 
 // addDrivers reads the CSIDrivers, and which drivers of the volumes have a sidecar. That needs no CSIDriver.
-func (c *caches) addDrivers(s *Snapshot) {
+func (c *caches) addDrivers(s *plan.Snapshot) {
 	s.CSIDrivers = map[string]*storagev1.CSIDriver{}
 	all, _ := c.csiDrivers.List(labels.Everything())
 	for _, driver := range all {
@@ -170,7 +173,6 @@ func (c *caches) addDrivers(s *Snapshot) {
 	}
 
 	if !c.drivers.IsCluster() {
-		s.CSIDriver = s.CSIDrivers[c.drivers.Name()]
 		return
 	}
 
@@ -185,7 +187,7 @@ func (c *caches) addDrivers(s *Snapshot) {
 
 // addNode reads a node's pods and attachments, and the objects they refer to. The node "" has the
 // unscheduled pods.
-func (c *caches) addNode(s *Snapshot, node string) {
+func (c *caches) addNode(s *plan.Snapshot, node string) {
 	s.Pods[node] = c.podsByNode(node)
 	s.Attachments[node] = c.attachmentsByNode(node)
 	for _, va := range s.Attachments[node] {
@@ -205,14 +207,14 @@ func (c *caches) addNode(s *Snapshot, node string) {
 	}
 }
 
-func (c *caches) addNamespace(s *Snapshot, name string) {
+func (c *caches) addNamespace(s *plan.Snapshot, name string) {
 	if ns := found(c.namespaces.Get(name)); ns != nil {
 		s.Namespaces[name] = ns
 	}
 }
 
 // addClaim reads a claim and the volume that it names.
-func (c *caches) addClaim(s *Snapshot, key types.NamespacedName) {
+func (c *caches) addClaim(s *plan.Snapshot, key types.NamespacedName) {
 	pvc := found(c.claims.PersistentVolumeClaims(key.Namespace).Get(key.Name))
 	if pvc == nil || s.Claims[key] != nil {
 		return
@@ -225,7 +227,7 @@ func (c *caches) addClaim(s *Snapshot, key types.NamespacedName) {
 }
 
 // addVolumes reads the volumes of a handle.
-func (c *caches) addVolumes(s *Snapshot, handle volume.Handle) {
+func (c *caches) addVolumes(s *plan.Snapshot, handle volume.Handle) {
 	for _, pv := range c.volumesByHandle(string(handle)) {
 		s.Volumes[pv.Name] = pv
 	}
@@ -256,7 +258,7 @@ func (c *caches) nodesWaitingFor(verdicts []volume.Verdict, failed sets.Set[stri
 			continue
 		}
 		for _, pod := range c.podsUsing(v.Key.Handle) {
-			if waitsOnNode(pod) {
+			if move.WaitsOnNode(pod) {
 				nodes = append(nodes, pod.Spec.NodeName)
 			}
 		}

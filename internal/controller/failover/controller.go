@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -18,6 +18,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // debounce is how long informer events are collected before the next decision.
@@ -37,35 +40,44 @@ type Controller struct {
 	started time.Time
 
 	// memory is what the last plan hands to the next.
-	memory Memory
+	memory plan.Memory
 	// sentAll is when the PersistentVolumes of all moves were last sent to Config.Failing.
 	sentAll time.Time
-	// logged has the action and reason that were last logged and counted, by node and handle.
+	// logged has the reason that was last logged and counted, by node and handle.
 	logged events.Dedup[string, string]
 
-	mu   sync.Mutex
-	last published
+	// last is the last plan. It is nil unless Run is at work, and empty before the first plan.
+	last atomic.Pointer[plan.Plan]
 }
 
-// published is the last plan, with the forms of it that other controllers and status read.
-type published struct {
-	running  bool
-	plan     plan
-	troubles move.Troubles
-	decision Decision
+// Plan returns the last plan, which is read-only. It is empty unless this process leads.
+func (c *Controller) Plan() plan.Plan {
+	p, _ := c.current()
+	return p
 }
 
-func (c *Controller) current() published {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.last
+func (c *Controller) current() (p plan.Plan, running bool) {
+	last := c.last.Load()
+	if last == nil {
+		return plan.Plan{}, false
+	}
+	return *last, true
 }
 
-func (c *Controller) publish(p published) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.last = p
+// Forecast returns what enforce would do about the pods with claims on each of the nodes, if that node alone
+// failed now. It changes nothing, and may be called at any time.
+func (c *Controller) Forecast(ctx context.Context, nodes []string) ([]status.Pod, error) {
+	last, running := c.current()
+	if !running {
+		return nil, errNotRunning
+	}
+
+	// No failure is confirmed as soon as the hold-off ends, so the start is left out.
+	return plan.Forecast(ctx, c.snapshot(time.Time{}, last.Memory, nodes...), c.cfg.Clock.Now(), nodes)
 }
+
+// PodsUsing returns the cached pods of a volume. They are read-only.
+func (c *Controller) PodsUsing(handle volume.Handle) []*v1.Pod { return c.caches.podsUsing(handle) }
 
 // New validates the configuration and registers indexes, event handlers and metrics. The caller starts
 // the informers.
@@ -83,12 +95,12 @@ func New(cfg Config) (*Controller, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.caches, err = newCaches(cfg.drivers(), cfg.Informers)
+	c.caches, err = newCaches(cfg.Drivers, cfg.Informers)
 	if err != nil {
 		return nil, err
 	}
 
-	c.reporter = newReporter(cfg.Recorder, cfg.drivers(), c.caches.podsUsing)
+	c.reporter = newReporter(cfg.Recorder, cfg.Drivers, c.caches.podsUsing)
 	c.trigger, err = newTrigger(cfg.Informers)
 	if err != nil {
 		return nil, err
@@ -100,7 +112,7 @@ func New(cfg Config) (*Controller, error) {
 func (c *Controller) Run(ctx context.Context) error {
 	logger := klog.FromContext(ctx).WithName("failover")
 	ctx = klog.NewContext(ctx, logger)
-	if c.cfg.Mode == ModeOff {
+	if c.cfg.Mode == plan.ModeOff {
 		logger.Info("Failover is switched off")
 		<-ctx.Done()
 		return nil
@@ -121,8 +133,8 @@ func (c *Controller) Run(ctx context.Context) error {
 	}
 
 	logger.Info("Started", "mode", c.cfg.Mode, "fence", c.fenceName(), "holdOff", c.cfg.HoldOff)
-	c.publish(published{running: true})
-	defer c.publish(published{})
+	c.last.Store(&plan.Plan{})
+	defer c.last.Store(nil)
 	c.loop(ctx)
 	return nil
 }
@@ -149,7 +161,7 @@ func (c *Controller) loop(ctx context.Context) {
 		case failing <- name:
 			unsent = unsent[1:]
 			continue
-		case <-c.cfg.Verdicts.Changed():
+		case <-c.cfg.Health.Changed():
 		case <-timer.C():
 		case <-c.trigger.c:
 			soon := c.cfg.Clock.Now().Add(debounce)
@@ -168,37 +180,35 @@ func (c *Controller) loop(ctx context.Context) {
 	}
 }
 
-// reconcile makes one decision and reports it. It returns when to decide again, and the names to send
-// in place of unsent. After a panic all targets are withdrawn.
+// reconcile makes one plan, publishes it and reports it. It returns when to plan again, and the names to send
+// in place of unsent. After a panic all orders are withdrawn.
 func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.Time, names []string) {
 	err := runner.Recover(klog.FromContext(ctx), c.metrics.panics, func() error {
 		now := c.cfg.Clock.Now()
-		p, _ := makePlan(c.snapshot(c.started, c.memory), now)
-		d := p.decision()
-		c.memory = p.memory
-		c.metrics.observe(d, c.cfg.Clock.Since(now))
+		before := c.Plan()
+		p := plan.Make(c.snapshot(c.started, c.memory), now)
+		c.memory = p.Memory
+		c.metrics.observe(p, c.cfg.Clock.Since(now))
 
-		before := c.enforced()
-		troubles := c.troublesOf(p)
-		logTroubles(ctx, c.Troubles(), troubles)
-		c.publish(published{running: true, plan: p, troubles: troubles, decision: d})
-		if c.cfg.Plans != nil {
-			c.cfg.Plans.NotePlan(troubles)
+		c.last.Store(&p)
+		if c.cfg.OnPlan != nil {
+			c.cfg.OnPlan(p)
 		}
+		c.trigger.watch(p)
+		names = c.namesToSend(before, p, unsent, now)
 
-		c.trigger.watch(d)
-		c.logAnswers(ctx, d)
-		logObstacles(ctx, c.cfg.Mode, d)
-		c.reporter.reportAnswers(c.cfg.Mode, d, now)
-		c.reporter.reportBreaker(c.subject(), d.Brake)
+		logNodes(ctx, before, p)
+		c.logVolumes(ctx, p)
+		logObstacles(ctx, c.cfg.Mode, p)
+		c.reporter.reportVolumes(c.cfg.Mode, p, now)
+		c.reporter.reportBreaker(c.subject(), p.Breaker)
 
-		due = d.Look
-		names = c.namesToSend(before, unsent, now)
-		if len(p.volumes) > 0 {
+		due = p.Due
+		if len(p.Volumes) > 0 {
 			due = move.Earlier(due, now.Add(events.RepeatAfter))
 		}
-		if len(troubles.Pending()) > 0 { // no event shows that a pod of a volume without a move has gone
-			due = move.Earlier(due, now.Add(resyncPeriod))
+		if len(p.Pending()) > 0 { // no event shows that a pod of a volume without a move has gone
+			due = move.Earlier(due, now.Add(plan.ResyncPeriod))
 		}
 		return nil
 	})
@@ -207,29 +217,24 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 	}
 
 	klog.FromContext(ctx).Error(err, "Failed to decide, will retry")
-	c.publish(published{running: true})
-	return c.cfg.Clock.Now().Add(resyncPeriod), nil
+	c.last.Store(&plan.Plan{})
+	return c.cfg.Clock.Now().Add(plan.ResyncPeriod), nil
 }
 
 // snapshot reads what a decision needs about the failing nodes, and about more.
-func (c *Controller) snapshot(started time.Time, memory Memory, more ...string) Snapshot {
-	verdicts, failed := c.cfg.Verdicts.VerdictsAndFailedNodes()
+func (c *Controller) snapshot(started time.Time, memory plan.Memory, more ...string) plan.Snapshot {
+	verdicts, failed := c.cfg.Health.VerdictsAndFailedNodes()
 	waiting := c.caches.nodesWaitingFor(verdicts, sets.New(failed...))
 	s := c.caches.snapshot(c.cfg.Policy, started, verdicts, memory, slices.Concat(more, waiting, failed)...)
 	s.Failed = failed
 
 	monitored := map[string]bool{}
 	s.IsMonitored = func(node string) bool {
-		return once(monitored, node, func() bool { return c.cfg.Verdicts.Unmonitored(node) == "" })
+		return once(monitored, node, func() bool { return c.cfg.Health.Unmonitored(node) == "" })
 	}
-	if c.cfg.Leases != nil {
-		s.Overdue = c.cfg.Leases.Overdue()
-	}
-	if c.cfg.Evidence != nil {
-		s.Evidence = c.cfg.Evidence.Evidence()
-	}
-
-	s.Fences = c.cfg.Fences.Offers(sets.List(sets.New(failed...).Insert(more...)))
+	s.Overdue = c.cfg.Health.Overdue()
+	s.Evidence = c.cfg.Health.Evidence()
+	s.Fences = c.cfg.Fences(sets.List(sets.New(failed...).Insert(more...)))
 	return s
 }
 
@@ -238,7 +243,7 @@ func (c *Controller) subject() *v1.ObjectReference {
 	if c.cfg.Subject != nil {
 		return c.cfg.Subject
 	}
-	ref := &v1.ObjectReference{APIVersion: "storage.k8s.io/v1", Kind: "CSIDriver", Name: c.cfg.drivers().Name()}
+	ref := &v1.ObjectReference{APIVersion: "storage.k8s.io/v1", Kind: "CSIDriver", Name: c.cfg.Drivers.Name()}
 	if driver := found(c.caches.csiDrivers.Get(ref.Name)); driver != nil {
 		ref.UID = driver.UID
 	}
@@ -246,7 +251,7 @@ func (c *Controller) subject() *v1.ObjectReference {
 }
 
 func (c *Controller) fenceName() string {
-	for _, offer := range c.cfg.Fences.Offers(nil) {
+	for _, offer := range c.cfg.Fences(nil) {
 		if offer.Sidecar == "" {
 			return offer.Name
 		}

@@ -23,8 +23,11 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/plantest"
 )
 
 // health is a source of verdicts that a test sets.
@@ -56,8 +59,10 @@ func (h *health) Verdicts() []volume.Verdict {
 
 func (h *health) VerdictsAndFailedNodes() ([]volume.Verdict, []string) {
 	verdicts := h.Verdicts()
-	return verdicts, failedNodesOf(verdicts)
+	return verdicts, plantest.FailedNodesOf(verdicts)
 }
+
+func (h *health) Evidence() volume.NodeEvidence { return volume.NodeEvidence{} }
 
 func (h *health) Unmonitored(string) string { return "" }
 
@@ -116,20 +121,20 @@ type rig struct {
 	registry metrics.KubeRegistry
 }
 
-func run(t *testing.T, w *world, test func(t *testing.T, r *rig)) {
+func run(t *testing.T, w *plantest.World, test func(t *testing.T, r *rig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{
-			t: t, client: fakeapi.New(w.objects()...), failing: make(chan string), events: &recorder{},
+			t: t, client: fakeapi.New(w.Objects()...), failing: make(chan string), events: &recorder{},
 			health: &health{changed: make(chan struct{}, 1)}, registry: metrics.NewKubeRegistry(),
 		}
 		factory := fakeapi.NewInformers(r.client)
-		policy := w.policy
+		policy := w.Policy
 		policy.HoldOff = 0
 		var err error
 		r.c, err = New(Config{
-			Policy: policy, Verdicts: r.health, Leases: r.health, Informers: factory, Failing: r.failing,
-			Recorder: r.events, Registry: r.registry, Fences: w, Subject: w.subject,
+			Policy: policy, Health: r.health, Informers: factory, Failing: r.failing,
+			Recorder: r.events, Registry: r.registry, Fences: w.Offers, Subject: w.Subject,
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -177,7 +182,7 @@ func (r *rig) awaitReconcile() {
 }
 
 func TestNameIsSentWithinMilliseconds(t *testing.T) {
-	run(t, cluster(), func(t *testing.T, r *rig) {
+	run(t, plantest.Cluster(), func(t *testing.T, r *rig) {
 		begun := time.Now()
 		r.health.set(fails("data", "n1"))
 		r.wantSent("data", time.Second)
@@ -200,13 +205,13 @@ func TestNameIsSentWithinMilliseconds(t *testing.T) {
 }
 
 func TestEveryFailureOfAVolumeIsSent(t *testing.T) {
-	run(t, cluster(), func(_ *testing.T, r *rig) {
+	run(t, plantest.Cluster(), func(_ *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		r.wantSent("data", time.Second)
-		next := newWorld("pod db-0 on=n2 uses=data uid=second", "attached data n2")
+		next := plantest.New("pod db-0 on=n2 uses=data uid=second", "attached data n2")
 		fakeapi.Delete[v1.Pod](r.client, "default", "db-0")
 		fakeapi.Delete[storagev1.VolumeAttachment](r.client, "", "va-data-n1")
-		r.client.Add(next.pods["default/db-0"], next.attachments["va-data-n2"])
+		r.client.Add(next.Pods["default/db-0"], next.Attachments["va-data-n2"])
 		r.awaitReconcile()
 		r.health.set()
 		r.awaitReconcile()
@@ -216,7 +221,7 @@ func TestEveryFailureOfAVolumeIsSent(t *testing.T) {
 }
 
 func TestOneEventPerRefusal(t *testing.T) {
-	run(t, cluster("pod db-0 on=n1 uses=data owner=none"), func(t *testing.T, r *rig) {
+	run(t, plantest.Cluster("pod db-0 on=n1 uses=data owner=none"), func(t *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		r.awaitReconcile()
 		time.Sleep(10 * time.Minute)
@@ -232,7 +237,7 @@ func TestOneEventPerRefusal(t *testing.T) {
 		r.awaitReconcile()
 		r.wantEvents("Pod/db-0 Warning FailoverRefused: OptedOut")
 		answers, err := r.c.Explain("default", "db-0")
-		if err != nil || len(answers) != 1 || answers[0].Action != ActionRefuse {
+		if err != nil || len(answers) != 1 || answers[0].Action != move.Refuses {
 			t.Errorf("explained as %+v, %v", answers, err)
 		}
 		r.wantMetric(`
@@ -245,12 +250,12 @@ ha_sidecar_failover_decisions_total{action="refuse",reason="OwnerlessPod"} 1
 }
 
 func TestObserveShowsAndMovesNothing(t *testing.T) {
-	run(t, cluster("policy mode=observe"), func(t *testing.T, r *rig) {
+	run(t, plantest.Cluster("policy mode=observe"), func(t *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		r.wantSent("", 5*time.Minute)
 		r.wantEvents("Pod/db-0 Warning FailoverWouldMove")
 		r.wantNoTargets()
-		if d := r.c.Decisions(); len(d.Answers) != 1 || d.Answers[0].Action != ActionMove {
+		if d := plantest.DecisionOf(r.c.Plan()); len(d.Answers) != 1 || d.Answers[0].Action != move.Permits {
 			t.Errorf("decisions %+v", d)
 		}
 	})
@@ -258,14 +263,14 @@ func TestObserveShowsAndMovesNothing(t *testing.T) {
 
 // During a mass failure every waiting pod gets an event. Then one pod moves as a trial.
 func TestPodsThatWaitForTheBreakerHaveAnEvent_D5(t *testing.T) {
-	w := cluster("volume b", "pod b-0 on=n2 uses=b", "attached b n2", "volume c", "pod c-0 on=n3 uses=c", "attached c n3")
+	w := plantest.Cluster("volume b", "pod b-0 on=n2 uses=b", "attached b n2", "volume c", "pod c-0 on=n3 uses=c", "attached c n3")
 	run(t, w, func(_ *testing.T, r *rig) {
 		for range 3 {
 			r.health.set(fails("data", "n1"), fails("b", "n2"), fails("c", "n3"))
 			r.awaitReconcile()
 		}
 		r.wantSent("", 4*time.Minute)
-		r.wantEvents("CSIDriver/"+testDriver+" Warning FailoverBreakerOpen", "Pod/b-0 Warning FailoverDelayed: BreakerOpen",
+		r.wantEvents("CSIDriver/"+plantest.Driver+" Warning FailoverBreakerOpen", "Pod/b-0 Warning FailoverDelayed: BreakerOpen",
 			"Pod/c-0 Warning FailoverDelayed: BreakerOpen", "Pod/db-0 Warning FailoverDelayed: BreakerOpen")
 		r.wantMetric(`
 # HELP ha_sidecar_failover_breaker_open [ALPHA] 1 while the circuit breaker is open or half-open: too many nodes fail, and nothing is moved but trials.
@@ -274,22 +279,22 @@ ha_sidecar_failover_breaker_open 1
 `, "ha_sidecar_failover_breaker_open")
 		r.wantSent("data", 2*time.Minute)
 		r.awaitReconcile()
-		r.wantEvents("CSIDriver/"+testDriver+" Normal FailoverBreakerHalfOpen",
+		r.wantEvents("CSIDriver/"+plantest.Driver+" Normal FailoverBreakerHalfOpen",
 			"Pod/b-0 Warning FailoverDelayed: BreakerHalfOpen", "Pod/c-0 Warning FailoverDelayed: BreakerHalfOpen")
 		r.health.set()
 		r.wantSent("", budget.TrialMinRunTime+2*time.Second)
-		r.wantEvents("CSIDriver/" + testDriver + " Normal FailoverBreakerClosed")
+		r.wantEvents("CSIDriver/" + plantest.Driver + " Normal FailoverBreakerClosed")
 	})
 }
 
 // A wait that is usually short gets an event after a minute.
 func TestOtherWaitsHaveAnEventToo_D5(t *testing.T) {
-	run(t, cluster("remove attached data n1"), func(_ *testing.T, r *rig) {
+	run(t, plantest.Cluster("remove attached data n1"), func(_ *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		time.Sleep(waitEventDelay - time.Second)
 		synctest.Wait()
 		r.wantEvents()
-		time.Sleep(resyncPeriod + time.Second)
+		time.Sleep(plan.ResyncPeriod + time.Second)
 		synctest.Wait()
 		r.wantEvents("Pod/db-0 Warning FailoverDelayed: AttachmentMissing")
 	})
@@ -297,7 +302,7 @@ func TestOtherWaitsHaveAnEventToo_D5(t *testing.T) {
 
 // A recovery withdraws a name that has not been received yet.
 func TestRecoveryCancels(t *testing.T) {
-	run(t, cluster(), func(_ *testing.T, r *rig) {
+	run(t, plantest.Cluster(), func(_ *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		r.awaitReconcile()
 		r.health.set()
@@ -309,10 +314,8 @@ func TestRecoveryCancels(t *testing.T) {
 
 // Only failures that outlast the hold-off cause a move.
 func TestRecoveryWithinHoldOff(t *testing.T) {
-	run(t, cluster("volume b", "pod b-0 on=n1 uses=b", "attached b n1"), func(t *testing.T, r *rig) {
-		r.c.mu.Lock()
+	run(t, plantest.Cluster("volume b", "pod b-0 on=n1 uses=b", "attached b n1"), func(t *testing.T, r *rig) {
 		r.c.cfg.HoldOff, r.c.started = 15*time.Second, time.Now()
-		r.c.mu.Unlock()
 		begun := time.Now()
 		r.health.set(fails("data", "n1"), fails("b", "n1"))
 		r.wantSent("", 10*time.Second)
@@ -326,7 +329,7 @@ func TestRecoveryWithinHoldOff(t *testing.T) {
 
 // A veto withdraws the targets of a granted move. The name is resent when the veto ends.
 func TestPauseBetweenNameAndTargets(t *testing.T) {
-	run(t, cluster(), func(_ *testing.T, r *rig) {
+	run(t, plantest.Cluster(), func(_ *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		r.wantSent("data", time.Second)
 		fakeapi.Edit(r.client, "", "n1", func(n *v1.Node) { n.Annotations = map[string]string{volume.AnnotationPaused: "new cables"} })
@@ -341,7 +344,7 @@ func TestPauseBetweenNameAndTargets(t *testing.T) {
 
 // The name is resent for each additional node.
 func TestSharedVolumeFailsOnTwoNodes(t *testing.T) {
-	w := newWorld("policy max-failing-nodes=100%", "node n1", "node n2", "node n3", "volume web modes=RWX",
+	w := plantest.New("policy max-failing-nodes=100%", "node n1", "node n2", "node n3", "volume web modes=RWX",
 		"pod a on=n1 uses=web", "pod b on=n2 uses=web", "attached web n1", "attached web n2")
 	run(t, w, func(t *testing.T, r *rig) {
 		nodes := func() (out []string) {
@@ -374,7 +377,7 @@ func TestSharedVolumeFailsOnTwoNodes(t *testing.T) {
 // The event of a lasting refusal is repeated before it expires. A new failure gets a new event after
 // eventStateTTL.
 func TestRefusalEventIsRepeated(t *testing.T) {
-	run(t, cluster("pod db-0 on=n1 uses=data owner=none"), func(t *testing.T, r *rig) {
+	run(t, plantest.Cluster("pod db-0 on=n1 uses=data owner=none"), func(t *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		r.awaitReconcile()
 		for _, want := range []int{1, 1, 1} {
@@ -401,20 +404,20 @@ func TestRefusalEventIsRepeated(t *testing.T) {
 // A second PersistentVolume has the handle of a volume in the closure. No pod on the node uses it, so
 // only the handle index finds it.
 func TestHandleOfAMemberIsShared(t *testing.T) {
-	w := cluster("volume log", "pod db-0 on=n1 uses=data,log", "attached log n1", "volume alias handle=h-log")
+	w := plantest.Cluster("volume log", "pod db-0 on=n1 uses=data,log", "attached log n1", "volume alias handle=h-log")
 	run(t, w, func(t *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		r.wantSent("", time.Second)
-		if a := r.c.Decisions().Answers; len(a) != 1 || a[0].Primary().Code != CodeAmbiguousHandle {
+		if a := plantest.DecisionOf(r.c.Plan()).Answers; len(a) != 1 || a[0].Primary().Reason != move.InconsistentObjects {
 			t.Fatalf("answers %+v", a)
 		}
 	})
 }
 
 func TestNotDetachedIsReportedOnTheAttachment(t *testing.T) {
-	run(t, cluster("remove pod db-0", "policy fence=none"), func(_ *testing.T, r *rig) {
+	run(t, plantest.Cluster("remove pod db-0", "policy fence=none"), func(_ *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
-		r.wantSent("", idleGrace-time.Second)
+		r.wantSent("", plan.IdleGrace-time.Second)
 		r.wantEvents()
 		r.wantSent("", 10*time.Second)
 		r.wantEvents("VolumeAttachment/va-data-n1 Warning FailoverRefused: NotDetached: no pod on node n1")
@@ -422,7 +425,7 @@ func TestNotDetachedIsReportedOnTheAttachment(t *testing.T) {
 }
 
 func TestTargetsOnHasEachClosureOfTheNodeOnce(t *testing.T) {
-	w := cluster("policy max-failing-nodes=100%", "volume log modes=RWX", "attached log n1", "pod db-0 on=n1 uses=data,log has=hostPath",
+	w := plantest.Cluster("policy max-failing-nodes=100%", "volume log modes=RWX", "attached log n1", "pod db-0 on=n1 uses=data,log has=hostPath",
 		"pod agent on=n1 uses=log owner=DaemonSet/d", "volume b", "pod b-0 on=n1 uses=b", "attached b n1",
 		"volume c", "pod c-0 on=n1 uses=c owner=none", "attached c n1", "volume d", "pod d-0 on=n2 uses=d", "attached d n2", "node n2 not-ready")
 	run(t, w, func(t *testing.T, r *rig) {
@@ -446,7 +449,7 @@ func TestTargetsOnHasEachClosureOfTheNodeOnce(t *testing.T) {
 
 // Several PersistentVolumes may name one share, and one name stands for them all.
 func TestVolumeWithoutAttachmentIsSent(t *testing.T) {
-	w := cluster("driver attach-not-required", "remove attached data n1", "volume data modes=RWX", "volume share modes=RWX handle=h-data", "pod web on=n1 uses=share")
+	w := plantest.Cluster("driver attach-not-required", "remove attached data n1", "volume data modes=RWX", "volume share modes=RWX handle=h-data", "pod web on=n1 uses=share")
 	run(t, w, func(t *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		r.wantSent("data", time.Second)
@@ -458,7 +461,7 @@ func TestVolumeWithoutAttachmentIsSent(t *testing.T) {
 }
 
 func TestChangedScopeOfClaimOrStatefulSetCountsAtOnce(t *testing.T) {
-	run(t, cluster("policy scope=opt-in", "statefulset db"), func(_ *testing.T, r *rig) {
+	run(t, plantest.Cluster("policy scope=opt-in", "statefulset db"), func(_ *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		r.wantSent("", time.Second)
 		r.wantEvents("Pod/db-0 Warning FailoverRefused: NotOptedIn")
@@ -474,15 +477,15 @@ func TestChangedScopeOfClaimOrStatefulSetCountsAtOnce(t *testing.T) {
 }
 
 func TestNamespaceWithoutPodsOptsItsLeftoverVolumeOut(t *testing.T) {
-	run(t, cluster("remove pod db-0", "namespace default"+optOut), func(_ *testing.T, r *rig) {
+	run(t, plantest.Cluster("remove pod db-0", "namespace default"+plantest.OptOut), func(_ *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
-		r.wantSent("", 2*idleGrace)
+		r.wantSent("", 2*plan.IdleGrace)
 		r.wantEvents("VolumeAttachment/va-data-n1 Warning FailoverRefused: disabled on the namespace")
 	})
 }
 
 func TestOverdueNodeIsShownOnThePod(t *testing.T) {
-	run(t, cluster(), func(_ *testing.T, r *rig) {
+	run(t, plantest.Cluster(), func(_ *testing.T, r *rig) {
 		r.health.setOverdue("n2")
 		r.health.set(fails("data", "n1"))
 		r.wantSent("", 10*time.Second)
@@ -494,12 +497,12 @@ func TestOverdueNodeIsShownOnThePod(t *testing.T) {
 
 // No verdict and no event of an informer calls for a decision here.
 func TestHoldIsClearedForAPodThatBecomesUnschedulable(t *testing.T) {
-	run(t, cluster("node n2 held-for=lost"), func(t *testing.T, r *rig) {
+	run(t, plantest.Cluster("node n2 held-for=lost"), func(t *testing.T, r *rig) {
 		if r.c.Cleared("h-lost", "n2") {
 			t.Fatal("cleared without need")
 		}
-		r.client.Add(newWorld("pod web unschedulable selector=kubernetes.io/hostname=n2").pods["default/web"])
-		r.wantSent("", earlyReleaseInterval+time.Second)
+		r.client.Add(plantest.New("pod web unschedulable selector=kubernetes.io/hostname=n2").Pods["default/web"])
+		r.wantSent("", 6*time.Second)
 		if !r.c.Cleared("h-lost", "n2") {
 			t.Error("not cleared")
 		}
@@ -509,7 +512,7 @@ func TestHoldIsClearedForAPodThatBecomesUnschedulable(t *testing.T) {
 // Two volumes of one pod fail; one name is enough, and
 // when that volume recovers the other takes over.
 func TestOneNamePerClosure(t *testing.T) {
-	w := cluster("volume log", "pod db-0 on=n1 uses=data,log", "attached log n1")
+	w := plantest.Cluster("volume log", "pod db-0 on=n1 uses=data,log", "attached log n1")
 	run(t, w, func(t *testing.T, r *rig) {
 		one, two := fails("data", "n1"), fails("log", "n1")
 		r.health.set(one, two)
@@ -525,7 +528,7 @@ func TestOneNamePerClosure(t *testing.T) {
 
 // Decisions and events continue while the receiver is blocked.
 func TestSlowReaderStallsNothing(t *testing.T) {
-	w := cluster("volume b", "pod b-0 on=n1 uses=b owner=none", "attached b n1")
+	w := plantest.Cluster("volume b", "pod b-0 on=n1 uses=b owner=none", "attached b n1")
 	run(t, w, func(_ *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		time.Sleep(time.Minute)
@@ -537,11 +540,11 @@ func TestSlowReaderStallsNothing(t *testing.T) {
 }
 
 func TestNotRunning(t *testing.T) {
-	w := cluster()
-	factory := fakeapi.NewInformers(fakeapi.New(w.objects()...))
+	w := plantest.Cluster()
+	factory := fakeapi.NewInformers(fakeapi.New(w.Objects()...))
 	h := &health{changed: make(chan struct{}, 1)}
 	h.set(fails("data", "n1"))
-	c, err := New(Config{Policy: w.policy, Verdicts: h, Fences: w, Informers: factory, Failing: make(chan string)})
+	c, err := New(Config{Policy: w.Policy, Health: h, Fences: w.Offers, Informers: factory, Failing: make(chan string)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -585,7 +588,7 @@ func (r *rig) wantEvents(want ...string) {
 // An object of the wrong type makes the lister panic. The controller survives, and decides again once
 // the object is gone.
 func TestPanicDecidesNothingAndIsTriedAgain(t *testing.T) {
-	run(t, cluster(), func(t *testing.T, r *rig) {
+	run(t, plantest.Cluster(), func(t *testing.T, r *rig) {
 		store := r.c.cfg.Informers.Core().V1().Nodes().Informer().GetStore()
 		bad := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "bad"}}
 		if err := store.Add(bad); err != nil {
@@ -601,6 +604,6 @@ func TestPanicDecidesNothingAndIsTriedAgain(t *testing.T) {
 		if err := store.Delete(bad); err != nil {
 			t.Fatal(err)
 		}
-		r.wantSent("data", 2*resyncPeriod)
+		r.wantSent("data", 2*plan.ResyncPeriod)
 	})
 }

@@ -24,10 +24,12 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/plantest"
 )
 
 var incidents = flag.Int("incidents", 30, "how many random clusters TestForecastIsWhatEnforceDoes tries")
@@ -36,7 +38,7 @@ const (
 	// horizon outlasts all waits in a cluster of drawIncident: 14 pods at one a minute, after a maintenance.
 	horizon = 18 * time.Minute
 	// promptly allows for a sidecar's turn before the power fence.
-	promptly = sidecarGrace + 2*powerPoll
+	promptly = plantest.SidecarGrace + 2*powerPoll
 	// powerPoll is how often the simulated power fence asks for work.
 	powerPoll = 5 * time.Second
 )
@@ -44,26 +46,26 @@ const (
 // The real controllers run on a random cluster. First comes the forecast, then the failure, and then the pods must
 // leave or stay as predicted. Case N is the same in each run: -run 'TestForecastIsWhatEnforceDoes/^N$'.
 func TestForecastIsWhatEnforceDoes(t *testing.T) {
-	counts, generator := map[string]int{}, rapid.Custom(drawIncident)
+	counts, generator := map[string]int{}, rapid.Custom(plantest.DrawIncident)
 	for seed := range *incidents {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				e := startEnforcing(t, generator.Example(seed))
-				if len(e.verdicts) > 0 {
+				if len(e.Verdicts) > 0 {
 					time.Sleep(horizon) // the moves of earlier failures end
 				}
-				pods, err := e.c.Forecast(t.Context(), []string{e.node})
+				pods, err := e.c.Forecast(t.Context(), []string{e.Node})
 				if err != nil {
 					t.Fatal(err)
 				}
 				e.fail()
 				time.Sleep(horizon)
 				for _, p := range pods {
-					o := e.outcomeOf(p)
-					counts[renderOutcome(o)]++
+					o := e.OutcomeOf(p)
+					counts[plantest.RenderOutcome(o)]++
 					if why := e.contradicts(p.Name, o); why != "" {
 						t.Errorf("%s of %s: %s is predicted as %+v, but %s in\n%s\n%s",
-							e.failure, e.node, p.Name, o, why, strings.Join(e.lines, "\n"), renderDecision(e.c.Decisions(), time.Now()))
+							e.Failure, e.Node, p.Name, o, why, strings.Join(e.Lines, "\n"), plantest.RenderDecision(plantest.DecisionOf(e.c.Plan()), time.Now()))
 					}
 				}
 			})
@@ -77,7 +79,7 @@ func TestForecastIsWhatEnforceDoes(t *testing.T) {
 // enforcement runs failover and hacontroller. It simulates the kubelets, the fences, and what Kubernetes does
 // once a pod has stopped.
 type enforcement struct {
-	incident
+	plantest.Incident
 	c      *Controller
 	api    *fakeapi.Server
 	health *health
@@ -100,35 +102,35 @@ type exit struct {
 // stopsUnasked is the way of a pod that was being deleted before the failure.
 const stopsUnasked status.Way = "unasked"
 
-func startEnforcing(t *testing.T, in incident) *enforcement {
-	time.Sleep(time.Until(in.now))
+func startEnforcing(t *testing.T, in plantest.Incident) *enforcement {
+	time.Sleep(time.Until(in.Now))
 	ctx, cancel := context.WithCancel(klog.NewContext(t.Context(), logr.Discard()))
 	e := &enforcement{
-		incident: in, api: fakeapi.New(in.objects()...), ctx: ctx, left: map[string]exit{}, fenced: map[string]bool{},
-		health: &health{verdicts: in.listVerdicts(), changed: make(chan struct{}, 1)},
+		Incident: in, api: fakeapi.New(in.Objects()...), ctx: ctx, left: map[string]exit{}, fenced: map[string]bool{},
+		health: &health{verdicts: in.ListVerdicts(), changed: make(chan struct{}, 1)},
 	}
 	e.api.PrependReactor("create", "pods/eviction", e.evict)
 	e.api.PrependReactor("delete", "pods", e.noteDeletion)
-	factory, failing, policy := fakeapi.NewInformers(e.api), make(chan string, 256), in.policy
+	factory, failing, policy := fakeapi.NewInformers(e.api), make(chan string, 256), in.Policy
 	// A forecast shows the circuit breaker as it is, so no trial may begin.
 	policy.HoldOff, policy.MaintenanceTimeout, policy.StormCooldown, policy.StormWindow = 0, 2*time.Minute, 3*horizon, 3*horizon
 	if policy.Drivers.IsCluster() {
-		policy.Drivers = volume.ClusterDrivers(nil, func(driver string) bool { return in.sidecars[driver] })
+		policy.Drivers = volume.ClusterDrivers(nil, func(driver string) bool { return in.Sidecars[driver] })
 	}
 	var err error
-	if e.c, err = New(Config{Policy: policy, Verdicts: e.health, Informers: factory, Failing: failing, Fences: in.world}); err != nil {
+	if e.c, err = New(Config{Policy: policy, Health: e.health, Informers: factory, Failing: failing, Fences: in.Offers}); err != nil {
 		t.Fatal(err)
 	}
 	options := []hacontroller.Option{
-		hacontroller.WithDrivers(policy.drivers()), hacontroller.WithInformerFactory(factory), hacontroller.WithTargets(e.c),
+		hacontroller.WithDrivers(policy.Drivers), hacontroller.WithInformerFactory(factory), hacontroller.WithTargets(e.c),
 		hacontroller.WithStrictScope(), hacontroller.WithRecovery(e.c.Cleared), hacontroller.WithReconcileInterval(horizon / 3),
 	}
-	switch in.fence {
-	case fenceDetach:
+	switch in.Fence {
+	case plantest.FenceDetach:
 		options = append(options, hacontroller.WithFencer(e))
-	case fenceNetwork:
+	case plantest.FenceNetwork:
 		options = append(options, hacontroller.WithFence(volume.ScopeDriver, e))
-	case fencePower:
+	case plantest.FencePower:
 		e.wg.Go(e.switchOffMachines)
 	}
 	if policy.TrustNodeDeletion {
@@ -139,9 +141,9 @@ func startEnforcing(t *testing.T, in incident) *enforcement {
 	e.wg.Go(func() { _ = e.c.Run(ctx) })
 	e.wg.Go(func() { _ = mover.Run(ctx) })
 	t.Cleanup(func() { cancel(); e.wg.Wait(); factory.Shutdown() })
-	for _, pod := range in.pods {
-		if at := pod.DeletionTimestamp; at != nil && at.After(in.now) {
-			e.stopAfter(at.Sub(in.now), pod, stopsUnasked)
+	for _, pod := range in.Pods {
+		if at := pod.DeletionTimestamp; at != nil && at.After(in.Now) {
+			e.stopAfter(at.Sub(in.Now), pod, stopsUnasked)
 		}
 	}
 	time.Sleep(time.Second)
@@ -154,12 +156,12 @@ func (e *enforcement) fail() {
 	e.mu.Lock()
 	e.left, e.upset = map[string]exit{}, false
 	e.mu.Unlock()
-	e.now = time.Now()
-	maps.DeleteFunc(e.pods, func(_ string, pod *v1.Pod) bool { return fakeapi.Get[v1.Pod](e.api, pod.Namespace, pod.Name) == nil })
-	e.strike()
-	fakeapi.Edit(e.api, "", e.node, func(node *v1.Node) { node.Status.Conditions = e.nodes[e.node].Status.Conditions })
+	e.Now = time.Now()
+	maps.DeleteFunc(e.Pods, func(_ string, pod *v1.Pod) bool { return fakeapi.Get[v1.Pod](e.api, pod.Namespace, pod.Name) == nil })
+	e.Strike()
+	fakeapi.Edit(e.api, "", e.Node, func(node *v1.Node) { node.Status.Conditions = e.Nodes[e.Node].Status.Conditions })
 	synctest.Wait()
-	e.health.set(e.listVerdicts()...)
+	e.health.set(e.ListVerdicts()...)
 }
 
 // contradicts says how a pod has not done as predicted, or returns "".
@@ -168,8 +170,8 @@ func (e *enforcement) contradicts(pod string, o status.Outcome) string {
 	defer e.mu.Unlock()
 	x, left := e.left[pod]
 	// The hold of a node that has no fenced volume yields to a pod without another node.
-	mayLeave := e.upset || o.Reason == string(move.StaysPending) || o.Reason == string(CodeNodesHeld)
-	switch after := x.at.Sub(e.now); {
+	mayLeave := e.upset || strings.Contains(o.Message, "would be deleted, but no node") || o.Reason == string(move.NoFreeNode) && strings.Contains(o.Message, "held")
+	switch after := x.at.Sub(e.Now); {
 	case o.Protected() && !left:
 		return "it stays"
 	case x.way == stopsUnasked, !left:
@@ -183,7 +185,7 @@ func (e *enforcement) contradicts(pod string, o status.Outcome) string {
 
 // timeToStop is what hacontroller gives a stuck pod on a Ready node before the fence.
 func (e *enforcement) timeToStop(o status.Outcome) time.Duration {
-	if o.Way == status.Fence && isReady(e.nodes[e.node]) {
+	if o.Way == status.Fence && plantest.IsReady(e.Nodes[e.Node]) {
 		return hacontroller.DefaultEvictDeadline
 	}
 	return 0
@@ -195,7 +197,7 @@ func (e *enforcement) note(pod *v1.Pod, way status.Way) {
 	defer e.mu.Unlock()
 	if _, known := e.left[pod.Name]; !known {
 		e.left[pod.Name] = exit{way, time.Now()}
-		e.upset = e.upset || pod.Spec.NodeName == e.node && (way == stopsUnasked || way == status.PowerFence)
+		e.upset = e.upset || pod.Spec.NodeName == e.Node && (way == stopsUnasked || way == status.PowerFence)
 	}
 }
 
@@ -215,7 +217,7 @@ func (e *enforcement) evict(action clienttesting.Action) (bool, runtime.Object, 
 // volumes that no other pod uses there are detached.
 func (e *enforcement) stopAfter(d time.Duration, pod *v1.Pod, way status.Way) {
 	e.wg.Go(func() {
-		if !e.pause(d) || !isReady(fakeapi.Get[v1.Node](e.api, "", pod.Spec.NodeName)) || fakeapi.Get[v1.Pod](e.api, pod.Namespace, pod.Name) == nil {
+		if !e.pause(d) || !plantest.IsReady(fakeapi.Get[v1.Node](e.api, "", pod.Spec.NodeName)) || fakeapi.Get[v1.Pod](e.api, pod.Namespace, pod.Name) == nil {
 			return
 		}
 		if e.note(pod, way); way == status.Eviction {
@@ -236,7 +238,7 @@ func (e *enforcement) noteDeletion(action clienttesting.Action) (bool, runtime.O
 	if pod := fakeapi.Get[v1.Pod](e.api, action.GetNamespace(), action.(clienttesting.DeleteAction).GetName()); pod != nil {
 		way := status.Way("force alone")
 		e.mu.Lock()
-		if isOff(e.world, fakeapi.Get[v1.Node](e.api, "", pod.Spec.NodeName)) {
+		if plantest.IsOff(e.World, fakeapi.Get[v1.Node](e.api, "", pod.Spec.NodeName)) {
 			way = status.MachineOff
 		} else if e.fenced[pod.Spec.NodeName] {
 			way = status.Fence
@@ -261,7 +263,7 @@ func (e *enforcement) Unfence(context.Context, string) error { return nil }
 // switchOffMachines is the power fence. Kubernetes deletes all pods of a node with its taint.
 func (e *enforcement) switchOffMachines() {
 	for e.pause(powerPoll) {
-		for _, name := range e.c.PowerOffs() {
+		for _, name := range e.c.NodesWithOrder(plan.SwitchMachineOff) {
 			fakeapi.Edit(e.api, "", name, func(node *v1.Node) {
 				node.Spec.Taints = append(node.Spec.Taints, v1.Taint{Key: v1.TaintNodeOutOfService, Effect: v1.TaintEffectNoExecute})
 			})

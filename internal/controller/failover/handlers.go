@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -19,6 +18,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
 
 // capacityDelay debounces changes that may free a node for a stranded pod. They are frequent, and each
@@ -31,7 +31,7 @@ const capacityDelay = 5 * time.Second
 type trigger struct {
 	c      chan struct{}
 	synced []cache.InformerSynced
-	// nodes has the nodes of the last decision's answers; nil if there were none.
+	// nodes has the nodes of the last plan's volumes; nil if there were none.
 	nodes atomic.Pointer[map[string]bool]
 	// stranded is true if the last decision found a pod that no node can run.
 	stranded atomic.Bool
@@ -76,7 +76,7 @@ func (t *trigger) onChange(before, after any) {
 	case *v1.Node:
 		relevant = !onlyHeartbeat(before, after)
 	case *v1.Pod:
-		maySucceed := t.unused.Load() && waitsOnNode(obj) && len(kube.ClaimNames(obj)) > 0
+		maySucceed := t.unused.Load() && move.WaitsOnNode(obj) && len(kube.ClaimNames(obj)) > 0
 		mayBeAwaited := t.awaitsOrdinal.Load() && move.IsOwnedBy(obj, "StatefulSet") && move.IsReady(obj)
 		relevant = nodes[obj.Spec.NodeName] || maySucceed || mayBeAwaited
 	case *storagev1.VolumeAttachment:
@@ -124,30 +124,30 @@ func (t *trigger) fire() {
 	runner.Signal(t.c)
 }
 
-// watch limits the trigger to changes that concern d.
-func (t *trigger) watch(d Decision) {
-	t.stranded.Store(hasReason(d, CodeNowhereToGo, CodePodAffinity))
+// watch limits the trigger to changes that concern a plan.
+func (t *trigger) watch(p plan.Plan) {
+	t.stranded.Store(p.HasReason(move.NowhereToGo))
 
-	unused := hasReason(d, CodeNoUser)
+	unused := p.HasReason(move.NoUser)
 	wasUnused := t.unused.Swap(unused)
 	if unused != wasUnused {
 		t.fire() // the decision may have missed the successor
 	}
 
-	awaits := hasReason(d, Code(move.NoSuccessor))
+	awaits := p.HasReason(move.NoSuccessor)
 	awaited := t.awaitsOrdinal.Swap(awaits)
 	if awaits != awaited {
 		t.fire() // the lower ordinal may have become Ready meanwhile
 	}
 
-	if len(d.Answers) == 0 {
+	if len(p.Volumes) == 0 {
 		t.nodes.Store(nil)
 		return
 	}
 
 	nodes := map[string]bool{}
-	for _, a := range d.Answers {
-		nodes[a.Key.Node] = true
+	for _, vol := range p.Volumes {
+		nodes[vol.Key.Node] = true
 	}
 	if old := t.nodes.Load(); old != nil && maps.Equal(*old, nodes) {
 		return
@@ -156,12 +156,6 @@ func (t *trigger) watch(d Decision) {
 	t.nodes.Store(&nodes)
 	// The decision may have missed changes on a node that was not yet watched.
 	t.fire()
-}
-
-func hasReason(d Decision, codes ...Code) bool {
-	return slices.ContainsFunc(d.Answers, func(a Answer) bool {
-		return slices.ContainsFunc(a.Reasons, func(r Reason) bool { return slices.Contains(codes, r.Code) })
-	})
 }
 
 // onlyHeartbeat reports whether a Node update changes no field that decisions use.

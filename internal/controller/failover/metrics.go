@@ -6,9 +6,11 @@ import (
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// failoverMetrics are labelled only with actions and codes.
+// failoverMetrics are labelled only with actions and reasons.
 type failoverMetrics struct {
 	decisions    *metrics.CounterVec
 	answers      *metrics.GaugeVec
@@ -45,16 +47,18 @@ func newMetrics(registry metrics.KubeRegistry) (*failoverMetrics, error) {
 	return m, set.Register(registry)
 }
 
-// observe records one decision.
-func (m *failoverMetrics) observe(d Decision, took time.Duration) {
+// observe records one plan.
+func (m *failoverMetrics) observe(p plan.Plan, took time.Duration) {
 	m.duration.Observe(took.Seconds())
-	m.failingNodes.Set(float64(len(d.Brake.Failing)))
-	m.nodeLimit.Set(float64(d.Brake.Limit))
-	m.breakerOpen.Set(oneIf(d.Brake.Open))
-	m.halfOpen.Set(oneIf(d.Brake.State == BreakerHalfOpen))
+	m.failingNodes.Set(float64(len(p.Breaker.Failing)))
+	m.nodeLimit.Set(float64(p.Breaker.Limit))
+	m.breakerOpen.Set(oneIf(p.Breaker.State != status.BreakerClosed))
+	m.halfOpen.Set(oneIf(p.Breaker.State == status.BreakerHalfOpen))
+
 	m.answers.Reset()
-	for _, a := range d.Answers {
-		m.answers.WithLabelValues(string(a.Action), string(a.Primary().Code)).Inc()
+	for _, vol := range p.Volumes {
+		why := vol.Findings.Primary()
+		m.answers.WithLabelValues(string(why.Effect()), string(why.Reason)).Inc()
 	}
 }
 

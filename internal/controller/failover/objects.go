@@ -5,6 +5,8 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
 
 // objects implements placement.Objects. It memoizes its reads, so that a Snapshot always gives the
@@ -24,7 +26,7 @@ type objects struct {
 	volumeList []*v1.PersistentVolume
 }
 
-func (c *caches) objects(s *Snapshot) *objects {
+func (c *caches) objects(s *plan.Snapshot) *objects {
 	return &objects{
 		c: c, nodes: s.Nodes, csiNodes: s.CSINodes, drivers: map[string]*storagev1.CSIDriver{},
 		claims: map[types.NamespacedName]*v1.PersistentVolumeClaim{}, volumes: map[string]*v1.PersistentVolume{},

@@ -148,8 +148,11 @@ func (w *claimWriter) process(ctx context.Context, pv string) {
 
 	logger := klog.FromContext(ctx).WithValues("claim", klog.KObj(claim))
 	written, err := w.patch(ctx, claim, wanted)
+	if ctx.Err() != nil {
+		return
+	}
+
 	switch {
-	case ctx.Err() != nil:
 	case apierrors.IsNotFound(err), apierrors.IsConflict(err):
 		// The claim was deleted or recreated. A new claim gets the status of its own volume.
 		delete(w.written, pv)

@@ -24,8 +24,7 @@ import (
 )
 
 // The node monitor checks only mounted volumes, so a pod's events about failed attaches and mounts count as a report of
-// their own. It shows the pod as down. Whether the pod also moves is for internal/controller/failover to decide, and by default it
-// does not.
+// their own. It shows the pod as down. Whether the pod also moves is for the planner to decide, and by default it does not.
 
 // reasonMountFails is the reason of the condition made from those events.
 const reasonMountFails = "MountFails"
@@ -126,9 +125,12 @@ func (m *Monitor) checkMountsOf(ctx context.Context, pv *v1.PersistentVolume, fa
 			tried.Insert(node)
 		}
 
+		// A mount can fail for many reasons. Only after a failover does it count against the node.
+		if !afterFailover.Has(node) {
+			continue
+		}
+
 		switch {
-		case !afterFailover.Has(node):
-			// A mount can fail for many reasons. Only after a failover does it count against the node.
 		case done:
 			failed.Delete(node)
 		case fails, slices.Contains(before, node):
@@ -281,8 +283,11 @@ func isFailing(readings []volume.Reading) bool {
 // endMounts ends the mount reports of a pod that has its volumes, was deleted (nil), was recreated or has finished.
 func (m *Monitor) endMounts(name types.NamespacedName, pod *v1.Pod, now time.Time) {
 	for o, w := range m.mountWaits {
+		if w.pod != name {
+			continue
+		}
+
 		switch {
-		case w.pod != name:
 		case hasEnded(w.uid, pod):
 			m.tracker.objectGone(o, now)
 			delete(m.mountWaits, o)

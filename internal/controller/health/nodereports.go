@@ -128,8 +128,11 @@ func (m *Monitor) reportReadings(report volume.NodeReport, node string, now time
 // failure may have ended.
 func (m *Monitor) checkReports(now time.Time) {
 	for o := range m.tracker.byOrigin {
+		if o.source != volume.SourceNodeMonitor {
+			continue
+		}
+
 		switch {
-		case o.source != volume.SourceNodeMonitor:
 		case !m.reports.fresh(o.object, now):
 			m.tracker.unconfirm(o, false)
 		case now.Sub(m.reports.nodes[o.object].at) > stallGrace:

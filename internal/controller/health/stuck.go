@@ -26,16 +26,24 @@ const reasonStuck = "NotReleased"
 
 func stuckOrigin(node string) origin { return origin{source: volume.SourceStuck, object: node} }
 
+const (
+	// UnmountTimeout is how long after the grace period of its pods a Ready node may keep a volume for which a successor
+	// waits. Then the volume counts as failed there.
+	UnmountTimeout = 6 * time.Minute
+	// NotReadyUnmountTimeout replaces it for a node that renews its Lease, but is not Ready.
+	NotReadyUnmountTimeout = 2 * time.Minute
+)
+
 // stuckVolume has the times, by this process's clock, since which a volume should have left its node, and since
 // which that node has also been not Ready.
 type stuckVolume struct{ since, notReadySince time.Time }
 
 func (s stuckVolume) isOverdue(now time.Time) bool {
-	return s.isOnBrokenNode(now) || now.Sub(s.since) >= move.Unmounting.Deadline().After
+	return s.isOnBrokenNode(now) || now.Sub(s.since) >= UnmountTimeout
 }
 
 func (s stuckVolume) isOnBrokenNode(now time.Time) bool {
-	return !s.notReadySince.IsZero() && now.Sub(s.notReadySince) >= move.NotReadyStopping.Deadline().After
+	return !s.notReadySince.IsZero() && now.Sub(s.notReadySince) >= NotReadyUnmountTimeout
 }
 
 // checkStuck reports the volumes that are overdue, and ends the reports of the others.
@@ -142,8 +150,13 @@ func (m *Monitor) findWanted() sets.Set[volume.Key] {
 
 		for name := range kube.ClaimNames(pod) {
 			pv, _ := volumeOfPod(pod, name, &m.listers)
-			switch handle := handleOf(m.cfg.Drivers, pv); {
-			case handle == "", pod.Spec.NodeName == "":
+			handle := handleOf(m.cfg.Drivers, pv)
+			// The volume is of another driver, or the pod has no node at which it could wait.
+			if handle == "" || pod.Spec.NodeName == "" {
+				continue
+			}
+
+			switch {
 			case keepsName:
 				wanted.Insert(volume.Key{Handle: handle, Node: pod.Spec.NodeName})
 			case volume.Exclusive(pv):

@@ -137,14 +137,14 @@ func (t *tracker) expire(key volume.Key, e *entry, now time.Time) {
 		}
 	}
 
-	switch s := e.suspicion; {
-	case s == nil || now.Before(s.until):
-	case !e.reportedHealthy(s.source) && t.isLeftAttached(key):
-		// The node has not unmounted the volume, and moving it needs the verdict.
-		t.setSuspicion(key, s.observation, s.source, s.began, now.Add(max(t.rules.suspectFor, time.Second)))
-	default:
-		e.suspicion = nil
-		t.markDirty(key)
+	if s := e.suspicion; s != nil && !now.Before(s.until) {
+		if !e.reportedHealthy(s.source) && t.isLeftAttached(key) {
+			// The node has not unmounted the volume, and moving it needs the verdict.
+			t.setSuspicion(key, s.observation, s.source, s.began, now.Add(max(t.rules.suspectFor, time.Second)))
+		} else {
+			e.suspicion = nil
+			t.markDirty(key)
+		}
 	}
 
 	incidentsExpired := e.incidents > 0 && !now.Before(e.incidentsUntil)

@@ -221,10 +221,9 @@ func (t *tracker) observeStored(o origin, r volume.Reading) {
 	}
 
 	switch {
-	case !changed:
-	case state == volume.StateHealthy:
+	case changed && state == volume.StateHealthy:
 		t.clear(r.Key, o.source)
-	case o.source != volume.SourceNode: // syncNode schedules its own checks
+	case changed && o.source != volume.SourceNode: // syncNode schedules its own checks
 		t.scheduleCheck(r.Key, obs, r.Started.Add(max(t.confirmAfter(r.Key), r.Spread)))
 	}
 	t.markDirty(r.Key)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceaddress"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -71,7 +72,7 @@ func (f *Fencer) Problems() (problems []status.Problem) {
 		return problems
 	}
 	return append(problems, status.Problem{
-		Code: status.FenceAddressAssumed, Remedy: move.AddressAssumed.Row().Remedy,
+		Code: status.FenceAddressAssumed, Remedy: fenceaddress.StateAddresses,
 		Message: "the storage may see these nodes at further addresses, and one that is not blocked lets two nodes write one volume: " + text.Names(guessed),
 	})
 }
@@ -82,7 +83,10 @@ func (f *Fencer) Caveats() move.Check {
 		if scenario == move.LostPath || way != status.Fence || !f.isGuess(pod.Node) {
 			return nil
 		}
-		return []move.Caveat{{Result: move.Unproven, Finding: move.Finding{Reason: move.AddressAssumed}}}
+		return []move.Caveat{{Result: move.Unproven, Finding: move.Finding{
+			Reason: move.FenceUnproven, Remedy: fenceaddress.StateAddresses,
+			Detail: "the storage may see the node at an address that the fence would not block, so the pod does not count as protected",
+		}}}
 	}
 }
 

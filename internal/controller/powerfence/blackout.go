@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -52,12 +53,12 @@ func (c *Controller) readEndOfBlackout(ctx context.Context, failed nodeWithLease
 
 // readAfterBlackout reads the power of a failed node's machine after a blackout. If the machine is on, it has probably
 // started with the others, and gets the time to boot.
-func (c *Controller) readAfterBlackout(ctx context.Context, s silence, m method, endedAt time.Time) error {
-	result := c.call.verifyOff(ctx, m, nil)
+func (c *Controller) readAfterBlackout(ctx context.Context, s silence, m power.Method, endedAt time.Time) error {
+	result := c.call.VerifyOff(ctx, m, nil)
 	c.readings.note(s, result, c.cfg.Clock.Now())
 
 	switch {
-	case errors.Is(result, errReadsOn):
+	case errors.Is(result, power.ErrReadsOn):
 		c.readings.noteStart(s, endedAt)
 	case result != nil:
 		// A BMC has to boot too. An "off" would be repeated until it answers, and then hit the machine in mid-boot.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 const (
@@ -56,12 +57,12 @@ func (c *Controller) checkDevices(ctx context.Context) {
 	var without []string
 	for _, node := range nodes {
 		names.Insert(node.Name)
-		if len(f.devicesOf(node)) == 0 {
+		if len(f.DevicesOf(node)) == 0 {
 			without = append(without, node.Name)
 		}
 	}
 
-	if unknown := sets.KeySet(f.byName).Difference(names); len(unknown) > 0 {
+	if unknown := sets.KeySet(f.ByName).Difference(names); len(unknown) > 0 {
 		c.warnOfFile(ctx, EventNodeUnknown, "The power devices name nodes that do not exist; check their spelling: "+strings.Join(sets.List(unknown), ", "))
 	}
 	if len(without) > 0 {
@@ -136,23 +137,23 @@ func (c *Controller) recheckDevices(ctx context.Context) {
 }
 
 // answering returns the usable methods that have read the node's boot as on.
-func (c *Controller) answering(t trust, node *v1.Node) []method {
-	return slices.DeleteFunc(t.usable(node), func(m method) bool { return !c.findings.readOn(node, m) })
+func (c *Controller) answering(t trust, node *v1.Node) []power.Method {
+	return slices.DeleteFunc(t.usable(node), func(m power.Method) bool { return !c.findings.readOn(node, m) })
 }
 
 // checkNodes checks some nodes, and returns how many of all nodes are in each state.
 func (c *Controller) checkNodes(ctx context.Context, nodes []*v1.Node) map[deviceState]int {
 	t := c.trust()
 	f := t.file
-	sharers := f.findSharers(c.listNodes())
+	sharers := f.FindSharers(c.listNodes())
 
 	var group errgroup.Group
 	group.SetLimit(statusCalls)
 	for _, node := range nodes {
 		group.Go(func() error {
 			found := finding{boot: bootOf(node)}
-			devices := f.devicesOf(node)
-			obstacle := f.findDeviceObstacle(node, sharers)
+			devices := f.DevicesOf(node)
+			obstacle := findDeviceObstacle(f, node, sharers)
 			switch {
 			case len(devices) == 0:
 				found.state = deviceMissing
@@ -196,20 +197,20 @@ func (c *Controller) Unreachable() []string { return c.findings.nodesIn(deviceUn
 
 // checkDevicesOf asks the devices of a running node for their status. It returns the node's state, and the devices that
 // read its machine as on.
-func (c *Controller) checkDevicesOf(ctx context.Context, name string, devices []device) (state deviceState, readOn []device) {
+func (c *Controller) checkDevicesOf(ctx context.Context, name string, devices []power.Device) (state deviceState, readOn []power.Device) {
 	if !c.isRunning(name) {
 		return deviceUnchecked, nil
 	}
 
-	answers := agentFunc(c.identifyAndCall).each(ctx, devices, actionStatus)
+	answers := power.AgentFunc(c.identifyAndCall).Each(ctx, devices, power.ActionStatus)
 
 	// A device that reads off may be another machine's, or the machine may have stopped just now. It has not stopped if
 	// the node renews its Lease between two such answers.
-	if slices.ContainsFunc(answers, isReadsOff) {
+	if slices.ContainsFunc(answers, power.IsReadsOff) {
 		if !c.awaitRenewal(ctx, name) {
 			return deviceUnchecked, nil
 		}
-		answers = c.call.each(ctx, devices, actionStatus)
+		answers = c.call.Each(ctx, devices, power.ActionStatus)
 	}
 
 	state = deviceOK
@@ -217,7 +218,7 @@ func (c *Controller) checkDevicesOf(ctx context.Context, name string, devices []
 		switch err := answers[i]; {
 		case ctx.Err() != nil:
 			return deviceUnchecked, nil
-		case isReadsOff(err):
+		case power.IsReadsOff(err):
 			c.report(ctx, name, v1.EventTypeWarning, EventDeviceReadsOff, fmt.Sprintf(
 				"Power device %s reads the machine as off while the node runs, so the machine is never switched off. Correct its entry in --power-config", d))
 

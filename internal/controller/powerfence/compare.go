@@ -9,6 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 // This file compares the machine that an agent names with the one that a Node reports. The power file chooses a node's
@@ -50,7 +51,7 @@ func (nodes nodeIndex) findOther(node *v1.Node, id string) string {
 
 // compare returns what an agent's report shows about a method of a node: it switches the node's machine, another one, or
 // that is not known. It is pure.
-func (nodes nodeIndex) compare(node *v1.Node, m method, report agentspec.Report) result {
+func (nodes nodeIndex) compare(node *v1.Node, m power.Method, report agentspec.Report) result {
 	found, why := nodes.compareUUID(node, report.UUID)
 	if report.ProviderID != "" {
 		found, why = nodes.compareInstance(node, m, report)
@@ -93,7 +94,7 @@ func (nodes nodeIndex) compareUUID(node *v1.Node, uuid string) (outcome, string)
 }
 
 // compareInstance does the work of compareUUID for a cloud that names its machines by provider ID.
-func (nodes nodeIndex) compareInstance(node *v1.Node, m method, report agentspec.Report) (outcome, string) {
+func (nodes nodeIndex) compareInstance(node *v1.Node, m power.Method, report agentspec.Report) (outcome, string) {
 	same, known := report.CompareProviderID(node.Spec.ProviderID)
 	own, other := nodes.matchAddresses(node, report.Addresses)
 	names := "names the machine " + report.ProviderID
@@ -106,16 +107,15 @@ func (nodes nodeIndex) compareInstance(node *v1.Node, m method, report agentspec
 		return wrongMachine, "names a machine with the address of node " + other
 	case sharer != "":
 		return unproven, fmt.Sprintf("%s, but nodes %s and %s have one provider ID", names, node.Name, sharer)
-	case same && m.pattern() == "":
+	case same && m.Pattern() == "":
 		// The user has named this machine. A pattern would only repeat the Node's own ID, which shows nothing.
 		return passed, names + ", as the Node does"
 	case same && len(own) > 0, slices.ContainsFunc(own, isPublic):
 		// A private address counts only together with the ID, since a machine in another network may have it too.
 		return passed, names + ", which has the Node's address"
-	case !hasStoredReadOn(node, m):
-		// No leader has seen this method proven in this boot, so the weaker evidence below does not count.
-	case report.Destroyed, len(own) > 0:
-		// A destroyed instance loses all its addresses, and a stopped one its public one.
+	case hasStoredReadOn(node, m) && (report.Destroyed || len(own) > 0):
+		// A destroyed instance loses all its addresses, and a stopped one its public one. That is enough only if a leader
+		// has seen this method proven in this boot.
 		return passed, names + ", which was proven while it ran"
 	}
 

@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 func TestUUIDProvesOnlyTheOneNodeThatHasIt(t *testing.T) {
@@ -33,7 +34,7 @@ func TestUUIDProvesOnlyTheOneNodeThatHasIt(t *testing.T) {
 	} {
 		node, other := newNode("n0"), newNode("n1")
 		node.Status.NodeInfo.SystemUUID, other.Status.NodeInfo.SystemUUID = tc.own, tc.other
-		if got := indexNodes([]*v1.Node{node, other}).compare(node, method{{}}, agentspec.Report{UUID: tc.reported}); got.Outcome != tc.want {
+		if got := indexNodes([]*v1.Node{node, other}).compare(node, power.Method{{}}, agentspec.Report{UUID: tc.reported}); got.Outcome != tc.want {
 			t.Errorf("%s: %+v, want %q", name, got, tc.want)
 		}
 	}
@@ -57,7 +58,7 @@ func TestProviderIDProvesOnlyWithASecondSource(t *testing.T) {
 		node.Status.Addresses = []v1.NodeAddress{{Address: "10.0.0.1"}, {Address: "192.0.2.1"}, {Address: "172.17.0.1"}}
 		other.Status.Addresses = []v1.NodeAddress{{Address: "10.0.0.2"}, {Address: "172.17.0.1"}}
 		report := agentspec.Report{ProviderID: "hcloud://1", Addresses: []string{tc.address}}
-		if got := indexNodes([]*v1.Node{node, other}).compare(node, method{{pattern: tc.pattern}}, report); got.Outcome != tc.want {
+		if got := indexNodes([]*v1.Node{node, other}).compare(node, power.Method{{Pattern: tc.pattern}}, report); got.Outcome != tc.want {
 			t.Errorf("%s: %+v, want %q", name, got, tc.want)
 		}
 	}
@@ -73,7 +74,7 @@ func TestInstanceStaysProvenWhenItsStopReleasesItsPublicAddress(t *testing.T) {
 		"another entry":        {"1", "i-2", "10.0.0.1", unproven},
 		"no address in common": {"1", "i-1", "10.9.9.9", unproven},
 	} {
-		entry := func(plug string) method { return method{{parameters: map[string]string{"plug": plug}}} }
+		entry := func(plug string) power.Method { return power.Method{{Parameters: map[string]string{"plug": plug}}} }
 		node := nodeWith("n0", "k3s://n0")
 		node.Status.Addresses, node.Status.NodeInfo.BootID = []v1.NodeAddress{{Address: "10.0.0.1"}, {Address: "192.0.2.1"}}, "1"
 		node.Annotations = map[string]string{AnnotationReadOn: readOnKey(node, entry("i-1"))}

@@ -14,15 +14,15 @@ import (
 	"k8s.io/component-base/metrics"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // Planner knows the pods of failed nodes.
 type Planner interface {
-	// PowerOffs returns the nodes where switching the machine off frees a pod.
-	PowerOffs() []string
-	// HasPodsToMove reports whether pods are about to be moved off a node.
-	HasPodsToMove(node string) bool
+	// NodesWithOrder returns the nodes for which the plan has that order, and none that is outdated.
+	NodesWithOrder(plan.MachineOrder) []string
+	Plan() plan.Plan
 }
 
 // Heartbeats knows which nodes renew their Leases.
@@ -64,11 +64,6 @@ type Config struct {
 	NodeName string
 
 	Planner Planner
-	// InMaintenance returns the nodes where a pod is freed if the machine is off already. They are cordoned, rebooting or
-	// read as off, and their power is only read. It is optional.
-	InMaintenance func() []string
-	// Reboots returns the failed nodes that no pod waits for, and that only a new boot makes usable again. It is optional.
-	Reboots func() []string
 	// NoteDestroyed is called when Controller.Destroyed has a new node. It is optional.
 	NoteDestroyed func(node string)
 	Heartbeats    Heartbeats
@@ -96,12 +91,6 @@ func (c *Config) complete() error {
 	}
 	if c.NoteDestroyed == nil {
 		c.NoteDestroyed = func(string) {}
-	}
-	if c.Reboots == nil {
-		c.Reboots = func() []string { return nil }
-	}
-	if c.InMaintenance == nil {
-		c.InMaintenance = func() []string { return nil }
 	}
 
 	incomplete := c.Namespace == "" || c.Planner == nil || c.Heartbeats == nil || c.IsLeader == nil || c.Client == nil ||

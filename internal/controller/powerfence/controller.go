@@ -24,9 +24,11 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -48,7 +50,7 @@ type Controller struct {
 	cfg     Config
 	metrics *powerMetrics
 	// call runs an agent if this process leads, counts the call, and keeps its report.
-	call agentFunc
+	call power.AgentFunc
 
 	nodes             corelisters.NodeLister
 	leases            nodestate.LeaseCache
@@ -63,7 +65,7 @@ type Controller struct {
 	synced            []cache.InformerSynced
 
 	// file is the last good content of Config.File. fileChanged signals a new one.
-	file        atomic.Pointer[file]
+	file        atomic.Pointer[power.File]
 	fileChanged chan struct{}
 	// fileError is why the present content of Config.File is refused, or nil.
 	fileError atomic.Pointer[string]
@@ -79,7 +81,7 @@ type Controller struct {
 	offCountChanged chan struct{}
 	findings        findings
 	reports         reports
-	logins          logins
+	logins          *power.Logins
 	quotas          quotas
 	deleted         deletedNodes
 	waits           waits
@@ -95,7 +97,7 @@ func New(cfg Config) (*Controller, error) {
 		return nil, err
 	}
 
-	f, err := readFile(cfg.File)
+	f, err := power.ReadFile(cfg.File)
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +130,7 @@ func New(cfg Config) (*Controller, error) {
 	c.deleted.byName = map[string]deletedNode{}
 	c.reports.byTarget = map[string]agentspec.Report{}
 	c.reports.lockedSince = map[string]time.Time{}
-	c.logins = logins{clock: cfg.Clock, isLeader: c.cfg.IsLeader, byCredential: map[string]*login{}}
+	c.logins = power.NewLogins(cfg.Clock, c.cfg.IsLeader)
 	c.quotas.paidAt = map[string]time.Time{}
 	c.quotas.nextRuns = map[job]nextRun{}
 
@@ -186,7 +188,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	c.repeat(ctx, tick, nil, func(ctx context.Context) {
 		c.updateGauges()
 
-		names := sets.New(c.cfg.Planner.PowerOffs()...).Insert(c.cfg.InMaintenance()...).Insert(c.listReboots()...)
+		names := sets.New(c.cfg.Planner.NodesWithOrder(plan.SwitchMachineOff)...).Insert(c.cfg.Planner.NodesWithOrder(plan.ReadMachine)...).Insert(c.listReboots()...)
 		for _, node := range c.fencedNodes("") {
 			names.Insert(node.Name)
 		}
@@ -265,27 +267,27 @@ func (c *Controller) processNode(ctx context.Context, name string, p *progress) 
 }
 
 // callAsLeader runs an agent, keeps its report, and counts the call.
-func (c *Controller) callAsLeader(ctx context.Context, d device, a action) error {
+func (c *Controller) callAsLeader(ctx context.Context, d power.Device, a power.Action) error {
 	// A former leader could switch off a machine that the new one has just started.
 	if !c.cfg.IsLeader() {
 		return fmt.Errorf("%s %s: %w", d, a, kube.ErrNotLeader)
 	}
 
-	report, err := c.logins.ask(ctx, d, a)
-	if a == actionIdentify && err == nil {
+	report, err := c.logins.Ask(ctx, d, a)
+	if a == power.ActionIdentify && err == nil {
 		c.reports.set(d, c.reports.denyIfLongLocked(d, report, c.cfg.Clock.Now()))
 	} else if report.Destroyed {
 		c.reports.noteDestroyed(d)
 	}
 
 	result := "ok"
-	if err != nil && !errors.Is(err, errReadsOff) {
+	if err != nil && !errors.Is(err, power.ErrReadsOff) {
 		result = "failed"
 	}
 
 	// The agent has gone on without the parameter, and may have addressed another machine.
-	if errors.Is(err, errUnknownParameter) {
-		c.misspelt.Store(d.spelling(), true)
+	if errors.Is(err, power.ErrUnknownParameter) {
+		c.misspelt.Store(d.Spelling(), true)
 	}
 
 	c.metrics.calls.WithLabelValues(string(a), result).Inc()

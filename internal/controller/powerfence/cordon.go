@@ -9,6 +9,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -23,7 +24,7 @@ func (c *Controller) isInMaintenance(node *v1.Node) bool {
 
 // wasStoppedForRemoval reports whether the machine of a node that is being removed reads off, and has read on in this
 // boot. Autoscalers do not always cordon a node before they stop it.
-func (c *Controller) wasStoppedForRemoval(node nodeWithLease, m method) bool {
+func (c *Controller) wasStoppedForRemoval(node nodeWithLease, m power.Method) bool {
 	readsOff := c.readings.get(silence{node.Name, node.renewTime}).isOff && c.findings.readOn(node.Node, m)
 	return readsOff && nodestate.IsBeingRemoved(node.Node) && !isBeingFenced(node.Node)
 }
@@ -39,7 +40,7 @@ func (c *Controller) readPower(ctx context.Context, node nodeWithLease, p *progr
 	// Some agents answer bad parameters with the exit code for off, and here no call of "off" would show that. A device that
 	// is not known to work could thus free the volumes of a running node.
 	t := c.trust()
-	methods := slices.DeleteFunc(t.usable(node.Node), func(m method) bool {
+	methods := slices.DeleteFunc(t.usable(node.Node), func(m power.Method) bool {
 		return t.resultOf(node.Node, m).Outcome != passed && !c.findings.readOn(node.Node, m)
 	})
 	if len(methods) == 0 {
@@ -53,7 +54,7 @@ func (c *Controller) readPower(ctx context.Context, node nodeWithLease, p *progr
 	m := methods[(p.attempts-1)%len(methods)]
 	err := c.verifyOwnOff(ctx, t, node.Node, m)
 	switch {
-	case errors.Is(err, errReadsOn):
+	case errors.Is(err, power.ErrReadsOn):
 		c.waits.setError(node.Name, "") // a machine in maintenance may well be on
 		return nil
 	case err != nil:

@@ -9,6 +9,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 // deletedFor is how long a deleted Node without volumes is remembered.
@@ -77,7 +79,7 @@ func (c *Controller) hasVolumes(node string) bool {
 // listDeleted returns the deleted Nodes whose volumes would be freed if their machines were destroyed.
 func (c *Controller) listDeleted() (names []string) {
 	for _, node := range c.deleted.list() {
-		if !node.destroyed && c.hasVolumes(node.Name) && c.file.Load().hasBuiltIn(node.Node) {
+		if !node.destroyed && c.hasVolumes(node.Name) && c.file.Load().HasBuiltIn(node.Node) {
 			names = append(names, node.Name)
 		}
 	}
@@ -92,7 +94,7 @@ func (c *Controller) readDeleted(ctx context.Context, name string) {
 		return
 	}
 
-	c.withinQuota(node.Node, "identify", func() { c.identify(ctx, node.Node, methodsOf(c.file.Load().devicesOf(node.Node))) })
+	c.withinQuota(node.Node, "identify", func() { c.identify(ctx, node.Node, power.MethodsOf(c.file.Load().DevicesOf(node.Node))) })
 
 	if err := c.syncConfigMaps(ctx); err != nil {
 		klog.FromContext(ctx).Error(err, "Failed to check the machine of a deleted Node, retrying", "node", name)
@@ -119,7 +121,7 @@ func (c *Controller) Destroyed() (names []string) {
 	return names
 }
 
-func (c *Controller) reportsDestroyed(m method) bool {
+func (c *Controller) reportsDestroyed(m power.Method) bool {
 	report, _ := c.reports.get(m[0])
 	return report.Destroyed
 }

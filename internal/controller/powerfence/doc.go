@@ -14,7 +14,7 @@
 // A machine that is off already (readoff.go), or whose node is cordoned (cordon.go), only has its power read. If a node
 // keeps running after its machine was reported off, all power fencing stops (stop.go).
 //
-// The power file gives each node its devices (file.go, devices.go). A method is one way to switch a machine: one
-// device, or all its outlets (method.go). A method is proven once it is known to switch the node's own machine. Either
-// its built-in agent names that machine (identify.go, compare.go), or it has passed ha-sidecar power test (prove.go).
+// internal/fence/power has the power file, and the methods by which it switches each machine. A method is proven once it
+// is known to switch the node's own machine. Either its built-in agent names that machine (identify.go, compare.go), or
+// it has passed ha-sidecar power test (prove.go).
 package powerfence

@@ -43,7 +43,7 @@ func findTaintAfterOff(node *v1.Node) *v1.Taint {
 func (c *Controller) isEmptying(node *v1.Node, p *progress) bool {
 	// Without such a taint the pods may be waiting for this very node to come back.
 	declaredOff := nodestate.Reported(node).OffTaint != "" || nodestate.HasFenceTaint(node)
-	if declaredOff && c.cfg.Planner.HasPodsToMove(node.Name) {
+	if declaredOff && c.cfg.Planner.Plan().Nodes[node.Name].HasPodsToMove {
 		return true
 	}
 

@@ -103,11 +103,10 @@ func (c *Controller) reportOverdue(ctx context.Context, wait status.Wait) {
 		return
 	}
 	switch move.Reason(wait.Reason) {
-	case waitEmptying:
+	case move.MachineEmptying:
 		c.warnOnce(ctx, wait.Node, EventStaysOff, "The machine stays off while pods are still bound to the node, and kubectl ha-sidecar status names them; "+wait.Remedy)
-	case waitOn, waitBoot, waitUnidentified:
+	case move.MachineNotStarted, move.MachineBooting, move.MachineUnidentified:
 		c.warnOnce(ctx, wait.Node, EventNotBack, fmt.Sprintf("The node is not back: %s; %s", wait.Message, wait.Remedy))
-	default:
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 // finding is the result of checking the devices of a node.
@@ -16,7 +18,7 @@ type finding struct {
 	// boot is the bootOf the node at the time of the check.
 	boot string
 	// readOn are the devices that read the machine as on.
-	readOn []device
+	readOn []power.Device
 	// failures counts the checks in a row in which a device has not answered, or was ruled out by its agent's report.
 	failures int
 	// at is when the last check ended.
@@ -89,8 +91,8 @@ func (f *findings) nodesIn(states ...deviceState) (nodes []string) {
 }
 
 // readOn reports whether all devices of a method, with their present parameters, have read the node's boot as on.
-func (f *findings) readOn(node *v1.Node, m method) bool {
+func (f *findings) readOn(node *v1.Node, m power.Method) bool {
 	found := f.get(node.Name)
-	hasNotReadOn := func(d device) bool { return !slices.ContainsFunc(found.readOn, d.equal) }
+	hasNotReadOn := func(d power.Device) bool { return !slices.ContainsFunc(found.readOn, d.Equal) }
 	return found.boot == bootOf(node) && !slices.ContainsFunc(m, hasNotReadOn)
 }

@@ -9,12 +9,14 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 // identifyAndCall has a built-in agent name its machine before the call of a check.
-func (c *Controller) identifyAndCall(ctx context.Context, d device, a action) error {
-	if d.isBuiltIn() {
-		if err := c.callAsLeader(ctx, d, actionIdentify); err != nil {
+func (c *Controller) identifyAndCall(ctx context.Context, d power.Device, a power.Action) error {
+	if d.IsBuiltIn() {
+		if err := c.callAsLeader(ctx, d, power.ActionIdentify); err != nil {
 			return err
 		}
 	}
@@ -23,13 +25,13 @@ func (c *Controller) identifyAndCall(ctx context.Context, d device, a action) er
 
 // compareAgain asks a built-in agent for its machine, and fails if the method may no longer be used. An address or a VM's
 // number may have gone to another machine since the last check.
-func (c *Controller) compareAgain(ctx context.Context, t trust, node *v1.Node, m method) error {
-	if !m.isBuiltIn() {
+func (c *Controller) compareAgain(ctx context.Context, t trust, node *v1.Node, m power.Method) error {
+	if !m.IsBuiltIn() {
 		return nil
 	}
 
 	before := t.resultOf(node, m)
-	if err := c.call(ctx, m[0], actionIdentify); err != nil {
+	if err := c.call(ctx, m[0], power.ActionIdentify); err != nil {
 		return fmt.Errorf("asking which machine the entry names: %w", err)
 	}
 
@@ -47,17 +49,17 @@ func (c *Controller) compareAgain(ctx context.Context, t trust, node *v1.Node, m
 
 // verifyOwnOff returns nil if the node's own machine is off. It is for a machine that this process has not just switched
 // off, and so first checks that the method still names it.
-func (c *Controller) verifyOwnOff(ctx context.Context, t trust, node *v1.Node, m method) error {
+func (c *Controller) verifyOwnOff(ctx context.Context, t trust, node *v1.Node, m power.Method) error {
 	if err := c.compareAgain(ctx, t.forReading(), node, m); err != nil {
 		return err
 	}
-	return c.call.verifyOff(ctx, m, m.witnesses(t.startable(node)))
+	return c.call.VerifyOff(ctx, m, m.Witnesses(t.startable(node)))
 }
 
 // listDown returns the nodes that checkDevices omits, or may reach too late, if they have a built-in agent.
 func (c *Controller) listDown() (down []string) {
 	for _, name := range slices.Concat(c.cfg.Evidence.Evidence().Unanswered, c.cfg.Heartbeats.Overdue(), c.findings.nodesIn(deviceUnchecked)) {
-		if node, err := c.nodes.Get(name); err == nil && c.file.Load().hasBuiltIn(node) {
+		if node, err := c.nodes.Get(name); err == nil && c.file.Load().HasBuiltIn(node) {
 			down = append(down, name)
 		}
 	}
@@ -75,17 +77,17 @@ func (c *Controller) identifyDown(ctx context.Context, name string) {
 
 // identify has the built-in agents among the methods name their machines. It returns an error for each target that
 // none has named: two entries may reach one target with different credentials.
-func (c *Controller) identify(ctx context.Context, node *v1.Node, methods []method) map[string]error {
-	devices := slices.DeleteFunc(slices.Concat(methods...), func(d device) bool { return !d.isBuiltIn() })
+func (c *Controller) identify(ctx context.Context, node *v1.Node, methods []power.Method) map[string]error {
+	devices := slices.DeleteFunc(slices.Concat(methods...), func(d power.Device) bool { return !d.IsBuiltIn() })
 	named := sets.New[string]()
 	unanswered := map[string]error{}
 
-	for i, err := range c.call.each(ctx, devices, actionIdentify) {
+	for i, err := range c.call.Each(ctx, devices, power.ActionIdentify) {
 		if err == nil {
-			named.Insert(devices[i].target())
+			named.Insert(devices[i].Target())
 			continue
 		}
-		unanswered[devices[i].target()] = err
+		unanswered[devices[i].Target()] = err
 		if ctx.Err() == nil {
 			klog.FromContext(ctx).Error(err, "Failed to ask a power device for its machine, retrying", "node", node.Name)
 		}
@@ -93,8 +95,4 @@ func (c *Controller) identify(ctx context.Context, node *v1.Node, methods []meth
 
 	maps.DeleteFunc(unanswered, func(target string, _ error) bool { return named.Has(target) })
 	return unanswered
-}
-
-func (f *file) hasBuiltIn(node *v1.Node) bool {
-	return slices.ContainsFunc(f.devicesOf(node), device.isBuiltIn)
 }

@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -51,8 +52,8 @@ func (c *Controller) finishInterruptedTest(ctx context.Context, key string, r re
 // finisher ends interrupted tests, for the leader and for the next test.
 type finisher struct {
 	proofs configMap
-	file   *file
-	call   agentFunc
+	file   *power.File
+	call   power.AgentFunc
 }
 
 // finish switches on what a test has left off, and describes what it has done. It does nothing if the result has changed.
@@ -88,7 +89,7 @@ func (f finisher) switchOn(ctx context.Context, key string, r *result) (done str
 		return "", err
 	}
 
-	m := f.file.findTested(node.Node, key)
+	m := findTested(f.file, node.Node, key)
 	_, paused := kube.Paused(node)
 	switch {
 	case node.Status.NodeInfo.BootID != r.BootID:
@@ -99,18 +100,18 @@ func (f finisher) switchOn(ctx context.Context, key string, r *result) (done str
 		return "The node is paused or out of service; if its machine is still off, start it yourself", nil
 	}
 
-	answers := f.call.each(ctx, m, actionStatus)
-	if !slices.ContainsFunc(answers, isReadsOff) {
+	answers := f.call.Each(ctx, m, power.ActionStatus)
+	if !slices.ContainsFunc(answers, power.IsReadsOff) {
 		return "The machine is on; repeat the test", errors.Join(answers...)
 	}
 
 	// If all devices read off while the node runs, they are another machine's. One of two outlets may just be off because
 	// the test ended between them.
-	allOff := !slices.ContainsFunc(answers, func(err error) bool { return !isReadsOff(err) })
+	allOff := !slices.ContainsFunc(answers, func(err error) bool { return !power.IsReadsOff(err) })
 	if allOff && nodestate.Reported(node.Node).Responds() {
 		r.Outcome = failed
 		r.Reason = readsOffWhileRunning(m, r.Node).Error()
 	}
 
-	return "The machine that it had left off is switched on; repeat the test", errors.Join(f.call.each(ctx, m, actionOn)...)
+	return "The machine that it had left off is switched on; repeat the test", errors.Join(f.call.Each(ctx, m, power.ActionOn)...)
 }

@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
@@ -29,7 +31,7 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 	general := c.findGeneralObstacle(nodes)
 	var sharers map[string]string
 	if general == "" {
-		sharers = t.file.findSharers(nodes)
+		sharers = t.file.FindSharers(nodes)
 	}
 
 	obstacles := map[string]string{}
@@ -42,7 +44,7 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 			continue
 		}
 
-		why := cmp.Or(general, t.file.findDeviceObstacle(node, sharers))
+		why := cmp.Or(general, findDeviceObstacle(t.file, node, sharers))
 
 		// These concern switching a machine off. The power of a node in maintenance is only read.
 		if !c.isInMaintenance(node) {
@@ -72,11 +74,11 @@ func (c *Controller) findObstacle(node *v1.Node) string {
 func (c *Controller) findReadObstacle(node *v1.Node) string {
 	nodes := c.listNodes()
 	f := c.file.Load()
-	return cmp.Or(c.findGeneralObstacle(nodes), f.findDeviceObstacle(node, f.findSharers(nodes)))
+	return cmp.Or(c.findGeneralObstacle(nodes), findDeviceObstacle(f, node, f.FindSharers(nodes)))
 }
 
 // harmFinder returns a function that describes what else would be lost with a machine, or returns "".
-func (c *Controller) harmFinder(f *file, nodes []*v1.Node) func(*v1.Node) string {
+func (c *Controller) harmFinder(f *power.File, nodes []*v1.Node) func(*v1.Node) string {
 	plane := controlplane.Find(nodes, c.controlPlanePods(""), c.isUp)
 	data := sync.OnceValue(func() localdisks.Data {
 		volumes, _ := c.volumes.List(labels.Everything()) // listers do not fail
@@ -85,7 +87,7 @@ func (c *Controller) harmFinder(f *file, nodes []*v1.Node) func(*v1.Node) string
 	})
 	return func(node *v1.Node) string {
 		why := plane.WhyNeeded(node.Name)
-		if why == "" && f.erasesDisks(node) {
+		if why == "" && f.ErasesDisks(node) {
 			csiNode, _ := c.csiNodes.Get(node.Name) // nil if it is missing
 			return describeLoss(node, data().Describe(node, csiNode))
 		}
@@ -107,7 +109,7 @@ func (c *Controller) findGeneralObstacle(nodes []*v1.Node) string {
 
 	// Such a node may have outlived its "off". The devices of other nodes may then be as wrong.
 	for _, node := range nodes {
-		wasOff := nodestate.HasFenceTaint(node) || c.waits.get(node.Name).Reason == string(waitUnidentified)
+		wasOff := nodestate.HasFenceTaint(node) || c.waits.get(node.Name).Reason == string(move.MachineUnidentified)
 		if wasOff && c.renewsLease(node.Name) {
 			return "node " + node.Name + " was switched off and renews its Lease, and is not yet known to have rebooted"
 		}
@@ -118,9 +120,9 @@ func (c *Controller) findGeneralObstacle(nodes []*v1.Node) string {
 
 // findDeviceObstacle returns why the power file gives a node no device that can be used, or "". sharers is the result of
 // findSharers.
-func (f *file) findDeviceObstacle(node *v1.Node, sharers map[string]string) string {
+func findDeviceObstacle(f *power.File, node *v1.Node, sharers map[string]string) string {
 	switch boot := node.Status.NodeInfo.BootID; {
-	case len(f.devicesOf(node)) == 0:
+	case len(f.DevicesOf(node)) == 0:
 		return "no entry of --power-config has its name or matches its provider ID"
 	case sharers[node.Name] != "":
 		// The device can be only one node's, so it may switch off the other.
@@ -132,9 +134,9 @@ func (f *file) findDeviceObstacle(node *v1.Node, sharers map[string]string) stri
 }
 
 // findSuspectDevice returns what a call has shown to be wrong with a device of the node, or "".
-func (c *Controller) findSuspectDevice(node *v1.Node, f *file) string {
-	for _, d := range f.devicesOf(node) {
-		if _, ok := c.misspelt.Load(d.spelling()); ok {
+func (c *Controller) findSuspectDevice(node *v1.Node, f *power.File) string {
+	for _, d := range f.DevicesOf(node) {
+		if _, ok := c.misspelt.Load(d.Spelling()); ok {
 			return fmt.Sprintf("agent %s does not know one of its parameters, and so may address another machine; correct --power-config", d)
 		}
 	}

@@ -12,7 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/record"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -32,17 +33,19 @@ func writeTemp(t *testing.T, content string) string {
 	return path
 }
 
+type idlePlanner struct{}
+
+func (idlePlanner) Plan() plan.Plan { return plan.Plan{} }
+
+func (idlePlanner) NodesWithOrder(plan.MachineOrder) []string { return nil }
+
 // newConfig is for a controller whose caches the test fills.
-type idlePlanner struct{ Planner }
-
-func (idlePlanner) HasPodsToMove(string) bool { return false }
-
 func newConfig(t *testing.T, overdue ...string) Config {
 	t.Helper()
 	api := fakeapi.New()
 	return Config{
 		File: writeTemp(t, oneDevice), Namespace: namespace, Planner: idlePlanner{}, Heartbeats: overdueNodes{names: overdue}, IsLeader: func() bool { return true },
-		Client: api, Informers: kube.NewInformers(api), LeaseInformer: must(kube.NewLeaseInformer(api)), Recorder: &record.FakeRecorder{}, Subject: &v1.ObjectReference{},
+		Client: api, Informers: kubecache.NewInformers(api), LeaseInformer: must(kubecache.NewLeaseInformer(api)), Recorder: &record.FakeRecorder{}, Subject: &v1.ObjectReference{},
 	}
 }
 

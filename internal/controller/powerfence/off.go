@@ -13,7 +13,9 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
 
 // offProvesFor is how long a verified "off" may be relied on. After that the machine may have been started.
@@ -90,15 +92,15 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	}
 
 	why := "the node does not respond and its pods cannot start elsewhere while it may write"
-	if slices.Contains(c.cfg.Reboots(), node.Name) {
+	if slices.Contains(c.cfg.Planner.NodesWithOrder(plan.RebootMachine), node.Name) {
 		why = "the node still does not respond after its storage fence, and only a new boot ends its hold"
 	}
 	c.warnOnce(ctx, node.Name, EventSwitchingOff, "Switching the machine off, because "+why)
 
 	// The witnesses are other devices of the machine, such as its BMC beside an outlet. None of them may still read it as
 	// on.
-	if err := c.call.switchOff(ctx, m, m.witnesses(t.startable(node.Node))); err != nil {
-		p.uncertainUntil = c.cfg.Clock.Now().Add(c.file.Load().longestTimeout(node.Node))
+	if err := c.call.SwitchOff(ctx, m, m.Witnesses(t.startable(node.Node))); err != nil {
+		p.uncertainUntil = c.cfg.Clock.Now().Add(c.file.Load().LongestTimeout(node.Node))
 		p.attempts++
 		return fmt.Errorf("switching the machine off: %w", err)
 	}
@@ -108,14 +110,14 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 }
 
 // chooseMethod returns the method to try next, or nil if the machine may not be switched off after all.
-func (c *Controller) chooseMethod(ctx context.Context, t trust, node nodeWithLease, p *progress) (method, error) {
+func (c *Controller) chooseMethod(ctx context.Context, t trust, node nodeWithLease, p *progress) (power.Method, error) {
 	methods := t.usable(node.Node)
 	if len(methods) == 0 {
 		return nil, nil
 	}
 
 	m := methods[p.attempts%len(methods)]
-	if !m.isBuiltIn() {
+	if !m.IsBuiltIn() {
 		return m, nil
 	}
 
@@ -143,7 +145,7 @@ func (c *Controller) chooseMethod(ctx context.Context, t trust, node nodeWithLea
 }
 
 // taint records that a machine is off, and taints its node. It must follow at once on the device's answer.
-func (c *Controller) taint(ctx context.Context, node nodeWithLease, m method, p *progress, staysOff bool) error {
+func (c *Controller) taint(ctx context.Context, node nodeWithLease, m power.Method, p *progress, staysOff bool) error {
 	p.offSince = c.cfg.Clock.Now()
 	p.taintedSince = p.offSince
 	c.offs.NoteVerified(offKey(node.Node), p.offSince)
@@ -157,7 +159,7 @@ func (c *Controller) taint(ctx context.Context, node nodeWithLease, m method, p 
 
 // recordOff taints a node whose device reports it as off. before is the node as it was before that call. A node that
 // has responded during the call is not tainted, because the device may have switched off another machine.
-func (c *Controller) recordOff(ctx context.Context, before nodeWithLease, m method, staysOff bool) error {
+func (c *Controller) recordOff(ctx context.Context, before nodeWithLease, m power.Method, staysOff bool) error {
 	node, err := readNode(ctx, c.cfg.Client, before.Name)
 	if err != nil {
 		return err

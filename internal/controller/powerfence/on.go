@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -33,7 +34,7 @@ func (c *Controller) whyKeptOff(node *v1.Node) string {
 		return "the platform has destroyed it"
 	case recordOf(node).StaysOff:
 		return "ha-sidecar did not switch it off, and it may have been stopped on purpose. Start it yourself"
-	case !t.file.powerOn:
+	case !t.file.PowerOn:
 		return "powerOn is false. Start it when it is repaired"
 	case paused:
 		return "the node is paused. Remove annotation ha-sidecar.io/paused to go on"
@@ -81,8 +82,8 @@ func (c *Controller) switchOn(ctx context.Context, node *v1.Node, p *progress) e
 func (c *Controller) retryStart(ctx context.Context, node *v1.Node, p *progress) error {
 	p.startCheckedAt = c.cfg.Clock.Now()
 
-	answers := c.call.each(ctx, slices.Concat(c.trust().startable(node)...), actionStatus)
-	if !slices.ContainsFunc(answers, isReadsOff) {
+	answers := c.call.Each(ctx, slices.Concat(c.trust().startable(node)...), power.ActionStatus)
+	if !slices.ContainsFunc(answers, power.IsReadsOff) {
 		if err := errors.Join(answers...); err != nil {
 			c.waits.setError(node.Name, err.Error())
 		}
@@ -134,7 +135,7 @@ func (c *Controller) callOn(ctx context.Context, node *v1.Node) (started bool, _
 	devices := slices.Concat(c.trust().startable(node)...)
 	for i, d := range slices.Backward(devices) {
 		// The entry may name another machine by now, which its owner may have stopped on purpose.
-		if err := unanswered[d.target()]; err != nil {
+		if err := unanswered[d.Target()]; err != nil {
 			errs = append(errs, fmt.Errorf("asking which machine the entry names, before switching it on: %w", err))
 			continue
 		}
@@ -149,9 +150,9 @@ func (c *Controller) callOn(ctx context.Context, node *v1.Node) (started bool, _
 			}
 		}
 
-		if err := c.call(ctx, d, actionOn); err != nil {
+		if err := c.call(ctx, d, power.ActionOn); err != nil {
 			errs = append(errs, fmt.Errorf("switching the machine on: %w", err))
-		} else if !d.outlet {
+		} else if !d.Outlet {
 			started = true
 		}
 	}
@@ -163,7 +164,7 @@ func (c *Controller) callOn(ctx context.Context, node *v1.Node) (started bool, _
 // number given to another. It returns an error for each target that did not answer.
 func (c *Controller) compareBeforeOn(ctx context.Context, node *v1.Node) (unanswered map[string]error, _ error) {
 	t := c.trust()
-	if !t.file.hasBuiltIn(node) {
+	if !t.file.HasBuiltIn(node) {
 		return unanswered, nil
 	}
 

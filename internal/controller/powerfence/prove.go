@@ -14,6 +14,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -45,11 +46,11 @@ type Proof struct {
 }
 
 // callAgent runs an agent without being the leader, as a test does.
-var callAgent agentFunc = runAgent
+var callAgent power.AgentFunc = power.RunAgent
 
 // Run tries each method of the node, and stores the results. It switches a machine on again even if ctx ends.
 func (p Proof) Run(ctx context.Context) error {
-	f, err := readFile(p.File)
+	f, err := power.ReadFile(p.File)
 	if err != nil {
 		return err
 	}
@@ -68,7 +69,7 @@ func (p Proof) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(methods) == 0 && f.hasBuiltIn(node.Node) {
+	if len(methods) == 0 && f.HasBuiltIn(node.Node) {
 		p.printf("Passed, and nothing was switched off. The leader makes the same comparison by itself")
 		return nil
 	}
@@ -112,21 +113,21 @@ func (d testFailure) Error() string { return string(d) }
 
 func isTestFailure(err error) bool { return errors.As(err, new(testFailure)) }
 
-func readsOffWhileRunning(m method, node string) error {
+func readsOffWhileRunning(m power.Method, node string) error {
 	return testFailure(fmt.Sprintf("%s reads the machine as off while node %s runs: the entry names another machine", m, node))
 }
 
 // proveMethod switches the machine off and on with one method. It passes if the node stops renewing its Lease while the
 // machine is off, and then comes back with a new boot ID.
-func (p Proof) proveMethod(ctx context.Context, f *file, m method, leaseDuration time.Duration) error {
+func (p Proof) proveMethod(ctx context.Context, f *power.File, m power.Method, leaseDuration time.Duration) error {
 	p.printf("Waiting for node %s to renew its Lease", p.Node)
 	before, renewed, err := p.watchLease(ctx, leaseDuration)
 	if err != nil || !renewed {
 		return cmp.Or(err, fmt.Errorf("node %s does not renew its Lease, so its stopping would prove nothing", p.Node))
 	}
 	rec := p.newRecorder(before.Node, m)
-	answers := callAgent.each(ctx, m, actionStatus)
-	if slices.ContainsFunc(answers, isReadsOff) {
+	answers := callAgent.Each(ctx, m, power.ActionStatus)
+	if slices.ContainsFunc(answers, power.IsReadsOff) {
 		return rec.refute(ctx, readsOffWhileRunning(m, p.Node))
 	}
 	if err := errors.Join(answers...); err != nil {
@@ -139,21 +140,21 @@ func (p Proof) proveMethod(ctx context.Context, f *file, m method, leaseDuration
 	}
 
 	// The machine is off for the calls off, status and on, the watch of the Lease, and a few requests.
-	if err := rec.begin(ctx, 3*f.longestTimeout(before.Node)+controlPlaneRecovers+leaseDuration+3*requestTimeout); err != nil {
+	if err := rec.begin(ctx, 3*f.LongestTimeout(before.Node)+controlPlaneRecovers+leaseDuration+3*requestTimeout); err != nil {
 		return fmt.Errorf("nothing is switched off: %w", err)
 	}
 
 	p.printf("Switching it off with %s", m)
-	offErr := errors.Join(callAgent.each(ctx, m, actionOff)...)
+	offErr := errors.Join(callAgent.Each(ctx, m, power.ActionOff)...)
 	err = offErr
 	if err == nil {
-		err = callAgent.verifyOff(ctx, m, nil)
+		err = callAgent.VerifyOff(ctx, m, nil)
 		if err != nil {
 			offErr = fmt.Errorf("%s reported success for off, but %w", m, err)
 		}
 
 		// A node that outlives the "off" shows a wrong entry even if "status" has no answer.
-		if !errors.Is(err, errReadsOn) {
+		if !errors.Is(err, power.ErrReadsOn) {
 			err = errors.Join(offErr, p.proveSilence(ctx, m, leaseDuration))
 		} else {
 			err = offErr
@@ -162,7 +163,7 @@ func (p Proof) proveMethod(ctx context.Context, f *file, m method, leaseDuration
 	}
 
 	p.printf("Switching it on")
-	if onErr := errors.Join(callAgent.each(context.WithoutCancel(ctx), m, actionOn)...); onErr != nil {
+	if onErr := errors.Join(callAgent.Each(context.WithoutCancel(ctx), m, power.ActionOn)...); onErr != nil {
 		return rec.end(ctx, errors.Join(err, fmt.Errorf("the machine may still be off; start it yourself: %w", onErr)))
 	}
 	if offErr != nil {
@@ -182,7 +183,7 @@ func (p Proof) proveMethod(ctx context.Context, f *file, m method, leaseDuration
 
 // proveSilence fails if the node renews its Lease although its machine is reported off. After a failed read, the whole
 // watch begins again.
-func (p Proof) proveSilence(ctx context.Context, m method, leaseDuration time.Duration) error {
+func (p Proof) proveSilence(ctx context.Context, m power.Method, leaseDuration time.Duration) error {
 	p.printf("The device reports off. Watching the Lease for %v", leaseDuration)
 	lastStart := time.Now().Add(controlPlaneRecovers)
 	_, renewed, err := p.watchLease(ctx, leaseDuration)
@@ -214,7 +215,7 @@ func (p Proof) watchLease(ctx context.Context, duration time.Duration) (first no
 }
 
 // awaitBoot requires a new boot ID, because a machine that was only suspended resumes with its mounts.
-func (p Proof) awaitBoot(ctx context.Context, m method, oldBoot string) error {
+func (p Proof) awaitBoot(ctx context.Context, m power.Method, oldBoot string) error {
 	var off nodeWithLease
 	var silentAt time.Time
 	err := wait.PollUntilContextTimeout(ctx, tick, bootTimeout, true, func(ctx context.Context) (bool, error) {

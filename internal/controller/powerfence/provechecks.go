@@ -15,12 +15,13 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
-func (p Proof) dryRun(ctx context.Context, f *file) error {
+func (p Proof) dryRun(ctx context.Context, f *power.File) error {
 	node, err := readNode(ctx, p.Client, p.Node)
 	if err != nil {
 		return err
@@ -38,7 +39,7 @@ func (p Proof) dryRun(ctx context.Context, f *file) error {
 }
 
 // checkNode requires a drained node that may be switched off.
-func (p Proof) checkNode(ctx context.Context, f *file, node *v1.Node) error {
+func (p Proof) checkNode(ctx context.Context, f *power.File, node *v1.Node) error {
 	pods, err := p.listPodsOf(ctx, node)
 	if err != nil {
 		return err
@@ -67,7 +68,7 @@ func (p Proof) checkNode(ctx context.Context, f *file, node *v1.Node) error {
 }
 
 // checkMayStop requires a machine that has a device, and nothing to lose. pods are from listPodsOf.
-func (p Proof) checkMayStop(ctx context.Context, f *file, node *v1.Node, pods []*v1.Pod) error {
+func (p Proof) checkMayStop(ctx context.Context, f *power.File, node *v1.Node, pods []*v1.Pod) error {
 	list, err := p.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("listing the nodes: %w", err)
@@ -78,7 +79,7 @@ func (p Proof) checkMayStop(ctx context.Context, f *file, node *v1.Node, pods []
 	if err != nil {
 		return err
 	}
-	if obstacle := cmp.Or(f.findDeviceObstacle(node, f.findSharers(nodes)), harm); obstacle != "" {
+	if obstacle := cmp.Or(findDeviceObstacle(f, node, f.FindSharers(nodes)), harm); obstacle != "" {
 		return fmt.Errorf("node %s is not switched off: %s", node.Name, obstacle)
 	}
 
@@ -119,12 +120,12 @@ func awaitsHostPath(pod *v1.Pod, node *v1.Node) bool {
 
 // wouldLoseData reports whether the test would erase the disks of a pod that has opted out. Such an opt-out is a sign of
 // data on the node's disks that no PersistentVolume shows.
-func wouldLoseData(f *file, node *v1.Node, pod *v1.Pod) bool {
-	return move.CheckOwnScope(pod).Reason != "" && f.erasesDisks(node)
+func wouldLoseData(f *power.File, node *v1.Node, pod *v1.Pod) bool {
+	return move.CheckOwnScope(pod).Reason != "" && f.ErasesDisks(node)
 }
 
 // findHarm describes what else would be lost with the machine, or returns "". ownPods are from listPodsOf.
-func (p Proof) findHarm(ctx context.Context, f *file, node *v1.Node, nodes []*v1.Node, ownPods []*v1.Pod) (string, error) {
+func (p Proof) findHarm(ctx context.Context, f *power.File, node *v1.Node, nodes []*v1.Node, ownPods []*v1.Pod) (string, error) {
 	var pods []*v1.Pod
 	for _, namespace := range kube.ControlPlaneNamespaces {
 		list, err := p.Client.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
@@ -135,7 +136,7 @@ func (p Proof) findHarm(ctx context.Context, f *file, node *v1.Node, nodes []*v1
 	}
 
 	isUp := func(member *v1.Node) bool { return reportsReady(member) && p.hasFreshLease(ctx, member.Name) }
-	if why := controlplane.Find(nodes, pods, isUp).WhyNeeded(node.Name); why != "" || !f.erasesDisks(node) {
+	if why := controlplane.Find(nodes, pods, isUp).WhyNeeded(node.Name); why != "" || !f.ErasesDisks(node) {
 		return why, nil
 	}
 

@@ -8,12 +8,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 // compareMethods asks the node's built-in agents for their machines, and returns the methods that need a reboot.
-func (p Proof) compareMethods(ctx context.Context, f *file, node *v1.Node) (remaining []method, _ error) {
-	for _, m := range methodsOf(f.devicesOf(node)) {
+func (p Proof) compareMethods(ctx context.Context, f *power.File, node *v1.Node) (remaining []power.Method, _ error) {
+	for _, m := range power.MethodsOf(f.DevicesOf(node)) {
 		proven, err := p.compareMethod(ctx, f, node, m)
 		if err != nil {
 			return nil, fmt.Errorf("nothing is switched off: %w", err)
@@ -26,8 +27,8 @@ func (p Proof) compareMethods(ctx context.Context, f *file, node *v1.Node) (rema
 }
 
 // compareMethod returns an error if the method must not be tried. It stores nothing, because the leader compares too.
-func (p Proof) compareMethod(ctx context.Context, f *file, node *v1.Node, m method) (proven bool, _ error) {
-	if !m.isBuiltIn() {
+func (p Proof) compareMethod(ctx context.Context, f *power.File, node *v1.Node, m power.Method) (proven bool, _ error) {
+	if !m.IsBuiltIn() {
 		return false, nil
 	}
 
@@ -36,11 +37,11 @@ func (p Proof) compareMethod(ctx context.Context, f *file, node *v1.Node, m meth
 		return false, fmt.Errorf("listing the nodes: %w", err)
 	}
 	nodes := pointersTo(list.Items)
-	if why := f.findDeviceObstacle(node, f.findSharers(nodes)); why != "" {
+	if why := findDeviceObstacle(f, node, f.FindSharers(nodes)); why != "" {
 		return false, fmt.Errorf("node %s cannot be fenced: %s", node.Name, why)
 	}
 
-	report, err := askAgent(ctx, m[0], actionIdentify)
+	report, err := power.AskAgent(ctx, m[0], power.ActionIdentify)
 	if err != nil {
 		return false, err
 	}
@@ -57,8 +58,8 @@ func (p Proof) compareMethod(ctx context.Context, f *file, node *v1.Node, m meth
 	}
 
 	// A clone outside the cluster has the same UUID. If that is off, the device reads off while the node runs.
-	err = runAgent(ctx, m[0], actionStatus)
-	if isReadsOff(err) && nodestate.Reported(node).Responds() {
+	err = power.RunAgent(ctx, m[0], power.ActionStatus)
+	if power.IsReadsOff(err) && nodestate.Reported(node).Responds() {
 		return false, readsOffWhileRunning(m, node.Name)
 	}
 	if err != nil {
@@ -76,7 +77,7 @@ func (p Proof) compareMethod(ctx context.Context, f *file, node *v1.Node, m meth
 	return !hasFailed, err
 }
 
-func (p Proof) hasFailedBefore(ctx context.Context, node *v1.Node, m method) (bool, error) {
+func (p Proof) hasFailedBefore(ctx context.Context, node *v1.Node, m power.Method) (bool, error) {
 	if p.Namespace == "" {
 		return false, nil
 	}

@@ -10,6 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/util/retry"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 // resultRecorder keeps the stored result of one test current, so that its process may die at any moment.
@@ -23,19 +25,19 @@ type resultRecorder struct {
 
 func (p Proof) proofs() configMap { return configMap{p.Client, p.Namespace, ProofsConfigMap} }
 
-func (p Proof) newRecorder(node *v1.Node, m method) *resultRecorder {
+func (p Proof) newRecorder(node *v1.Node, m power.Method) *resultRecorder {
 	r := &resultRecorder{
 		proofs: p.proofs(), key: resultKey(node.Name, m),
-		result: result{Node: node.Name, Time: metav1.Now(), Machine: machineOf(node), Pattern: m.pattern(), BootID: node.Status.NodeInfo.BootID},
+		result: result{Node: node.Name, Time: metav1.Now(), Machine: machineOf(node), Pattern: m.Pattern(), BootID: node.Status.NodeInfo.BootID},
 	}
-	if m.isBuiltIn() {
-		r.result.Account = m[0].account()
+	if m.IsBuiltIn() {
+		r.result.Account = m[0].Account()
 	}
 	return r
 }
 
 // finishInterrupted ends the tests whose processes have died. The leader does that too, but there may be none.
-func (p Proof) finishInterrupted(ctx context.Context, f *file) error {
+func (p Proof) finishInterrupted(ctx context.Context, f *power.File) error {
 	if p.Namespace == "" {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
@@ -50,28 +51,26 @@ type nextRun struct {
 	at time.Time
 }
 
-func (d device) hasQuota() bool { return d.isBuiltIn() && d.platform.HourlyQuota > 0 }
-
 // spend charges requests to the credential of a device.
-func (q *quotas) spend(d device, requests int, now time.Time) {
-	if !d.hasQuota() {
+func (q *quotas) spend(d power.Device, requests int, now time.Time) {
+	if !d.HasQuota() {
 		return
 	}
 
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	cost := time.Duration(requests) * quotaShare * time.Hour / time.Duration(d.platform.HourlyQuota)
-	q.paidAt[d.credential()] = move.Latest(q.paidAt[d.credential()], now.Add(-quotaBurst)).Add(cost)
+	cost := time.Duration(requests) * quotaShare * time.Hour / time.Duration(d.Platform.HourlyQuota)
+	q.paidAt[d.Credential()] = move.Latest(q.paidAt[d.Credential()], now.Add(-quotaBurst)).Add(cost)
 }
 
 // freeAt is when none of the devices' credentials is in debt.
-func (q *quotas) freeAt(devices []device) (at time.Time) {
+func (q *quotas) freeAt(devices []power.Device) (at time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, d := range devices {
-		if d.hasQuota() {
-			at = move.Latest(at, q.paidAt[d.credential()])
+		if d.HasQuota() {
+			at = move.Latest(at, q.paidAt[d.Credential()])
 		}
 	}
 	return at
@@ -103,7 +102,7 @@ func (q *quotas) noteRun(j job, start, freeAt, now time.Time, grace time.Duratio
 
 // callAndSpend runs an agent, and charges its requests to the quota. The checks of devices do not use it, because their
 // number does not depend on what is stuck.
-func (c *Controller) callAndSpend(ctx context.Context, d device, a action) error {
+func (c *Controller) callAndSpend(ctx context.Context, d power.Device, a power.Action) error {
 	start := c.cfg.Clock.Now()
 	err := c.callAsLeader(ctx, d, a)
 	c.quotas.spend(d, agentspec.MaxRequests(string(a), c.cfg.Clock.Since(start)), c.cfg.Clock.Now())
@@ -114,7 +113,7 @@ func (c *Controller) callAndSpend(ctx context.Context, d device, a action) error
 // share of the quota so far.
 func (c *Controller) withinQuota(node *v1.Node, name string, run func()) {
 	j := job{node.Name, name}
-	devices := c.file.Load().devicesOf(node)
+	devices := c.file.Load().DevicesOf(node)
 	start := c.cfg.Clock.Now()
 	if start.Before(c.quotas.nextRunOf(j)) {
 		return
@@ -132,9 +131,9 @@ func (c *Controller) withinQuota(node *v1.Node, name string, run func()) {
 func (c *Controller) admitRecheck(node *v1.Node) bool {
 	j := job{name: "recheck"}
 	now := c.cfg.Clock.Now()
-	devices := c.file.Load().devicesOf(node)
+	devices := c.file.Load().DevicesOf(node)
 
-	if !slices.ContainsFunc(devices, device.hasQuota) {
+	if !slices.ContainsFunc(devices, power.Device.HasQuota) {
 		return true
 	}
 	if now.Before(c.quotas.nextRunOf(j)) {
@@ -150,10 +149,10 @@ func (c *Controller) admitRecheck(node *v1.Node) bool {
 
 // limitRoutineChecks returns the nodes to check in one round. Routine checks run in rotation, oldest first, in a share of their
 // own, so that a large cluster does not use up that of a stuck fence.
-func (c *Controller) limitRoutineChecks(f *file, nodes []*v1.Node) (due []*v1.Node) {
+func (c *Controller) limitRoutineChecks(f *power.File, nodes []*v1.Node) (due []*v1.Node) {
 	var routine []*v1.Node
 	for _, node := range nodes {
-		if c.isRoutineCheck(node, f.devicesOf(node)) {
+		if c.isRoutineCheck(node, f.DevicesOf(node)) {
 			routine = append(routine, node)
 		} else {
 			due = append(due, node)
@@ -162,14 +161,14 @@ func (c *Controller) limitRoutineChecks(f *file, nodes []*v1.Node) (due []*v1.No
 	slices.SortStableFunc(routine, func(a, b *v1.Node) int { return c.findings.get(a.Name).at.Compare(c.findings.get(b.Name).at) })
 
 	used := map[string]int{}
-	isUsedUp := func(d device) bool {
-		return d.hasQuota() && used[d.credential()] >= d.platform.HourlyQuota/routineShare
+	isUsedUp := func(d power.Device) bool {
+		return d.HasQuota() && used[d.Credential()] >= d.Platform.HourlyQuota/routineShare
 	}
 	for _, node := range routine {
-		if devices := f.devicesOf(node); !slices.ContainsFunc(devices, isUsedUp) {
+		if devices := f.DevicesOf(node); !slices.ContainsFunc(devices, isUsedUp) {
 			due = append(due, node)
 			for _, d := range devices {
-				used[d.credential()] += checkRequests
+				used[d.Credential()] += checkRequests
 			}
 		}
 	}
@@ -179,6 +178,6 @@ func (c *Controller) limitRoutineChecks(f *file, nodes []*v1.Node) (due []*v1.No
 
 // isRoutineCheck reports whether a check counts against a quota, and can wait. The first one of a boot cannot, because
 // only devices that have read the boot as on can find its machine off.
-func (c *Controller) isRoutineCheck(node *v1.Node, devices []device) bool {
-	return slices.ContainsFunc(devices, device.hasQuota) && c.isRunning(node.Name) && c.findings.readOn(node, devices)
+func (c *Controller) isRoutineCheck(node *v1.Node, devices []power.Device) bool {
+	return slices.ContainsFunc(devices, power.Device.HasQuota) && c.isRunning(node.Name) && c.findings.readOn(node, devices)
 }

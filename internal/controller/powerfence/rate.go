@@ -8,6 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
@@ -17,7 +18,7 @@ import (
 const OffsConfigMap = "ha-sidecar-power-offs"
 
 func offKey(node *v1.Node) string {
-	return fmt.Sprintf("%.200s_%s", node.Name, digest(node.Status.NodeInfo.BootID))
+	return fmt.Sprintf("%.200s_%s", node.Name, power.Digest(node.Status.NodeInfo.BootID))
 }
 
 func (c *Controller) offsStore() configMap {
@@ -46,7 +47,7 @@ func (c *Controller) saveOffs(ctx context.Context) error {
 }
 
 func (c *Controller) maxOffsPerHour(nodes int) int {
-	return cmp.Or(c.file.Load().maxOffsPerHour, budget.OffsPerHour(c.cfg.MaxFailingNodes, c.cfg.MaxSilentNodes, nodes))
+	return cmp.Or(c.file.Load().MaxOffsPerHour, budget.OffsPerHour(c.cfg.MaxFailingNodes, c.cfg.MaxSilentNodes, nodes))
 }
 
 // findRateObstacle returns an obstacle once maxOffsPerHour is reached. That ends a series of power-offs whose cause moves
@@ -68,7 +69,7 @@ func (c *Controller) findRateObstacle(node *v1.Node, nodes, offsAhead int) strin
 func (c *Controller) countOffsAhead(nodes []*v1.Node) (n int) {
 	for _, node := range nodes {
 		mayRun := nodestate.Reported(node).Unknown() && !nodestate.DeclaresOff(node)
-		if mayRun && !c.isInMaintenance(node) && !c.offs.Has(offKey(node), c.cfg.Clock.Now()) && c.cfg.Planner.HasPodsToMove(node.Name) {
+		if mayRun && !c.isInMaintenance(node) && !c.offs.Has(offKey(node), c.cfg.Clock.Now()) && c.cfg.Planner.Plan().Nodes[node.Name].HasPodsToMove {
 			n++
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
@@ -93,11 +94,11 @@ func (c *Controller) read(ctx context.Context, node *v1.Node, s silence) {
 	methods := readers
 
 	if len(readers) == 0 {
-		methods = slices.DeleteFunc(t.usable(node), func(m method) bool { return !c.findings.readOn(node, m) })
+		methods = slices.DeleteFunc(t.usable(node), func(m power.Method) bool { return !c.findings.readOn(node, m) })
 	}
 
 	for _, m := range methods {
-		err := c.call.verifyOff(ctx, m, nil)
+		err := c.call.VerifyOff(ctx, m, nil)
 		if err == nil && len(readers) > 0 {
 			err = c.compareAgain(ctx, t.forReading(), node, m)
 		}
@@ -154,22 +155,24 @@ func (c *Controller) verifyReadOff(ctx context.Context, node nodeWithLease, p *p
 
 // readers returns the node's readers: the methods that are proven, and have read this boot as on. Some agents answer an
 // error with the exit code for off, so a method that has never read on could free the volumes of a running node.
-func (c *Controller) readers(t trust, node *v1.Node) []method {
+func (c *Controller) readers(t trust, node *v1.Node) []power.Method {
 	if c.stopped.Load() || c.findSuspectDevice(node, t.file) != "" {
 		return nil
 	}
 
-	return slices.DeleteFunc(t.forReading().methodsWith(node, passed), func(m method) bool {
+	return slices.DeleteFunc(t.forReading().methodsWith(node, passed), func(m power.Method) bool {
 		return !c.findings.readOn(node, m) && !hasStoredReadOn(node, m)
 	})
 }
 
 // hasStoredReadOn reports whether some leader has recorded that a proven method read this boot as on.
-func hasStoredReadOn(node *v1.Node, m method) bool {
+func hasStoredReadOn(node *v1.Node, m power.Method) bool {
 	return slices.Contains(strings.Fields(node.Annotations[AnnotationReadOn]), readOnKey(node, m))
 }
 
-func readOnKey(node *v1.Node, m method) string { return digest(bootOf(node) + "\n" + m.target()) }
+func readOnKey(node *v1.Node, m power.Method) string {
+	return power.Digest(bootOf(node) + "\n" + m.Target())
+}
 
 // storeReadOn records the readers of each node on its Node. The next leader needs them if this one loses power together
 // with the nodes.
@@ -192,7 +195,7 @@ func (c *Controller) CanRead() func(node string) bool {
 	t := c.trust()
 	return func(name string) bool {
 		node, err := c.nodes.Get(name)
-		return err == nil && slices.ContainsFunc(c.readers(t, node), func(m method) bool { return !m.isOutlets() && c.findings.readOn(node, m) })
+		return err == nil && slices.ContainsFunc(c.readers(t, node), func(m power.Method) bool { return !m.IsOutlets() && c.findings.readOn(node, m) })
 	}
 }
 

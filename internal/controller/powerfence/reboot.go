@@ -11,7 +11,9 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
 
 const (
@@ -56,7 +58,7 @@ func (r *readings) note(s silence, result error, now time.Time) {
 	next.isOff = result == nil
 	next.wasOff = next.wasOff || result == nil
 
-	if !errors.Is(result, errReadsOn) {
+	if !errors.Is(result, power.ErrReadsOn) {
 		next.onSince = time.Time{}
 	} else if next.onSince.IsZero() {
 		next.onSince = now
@@ -109,13 +111,13 @@ func (c *Controller) readBeforeReboots(ctx context.Context) {
 	c.readings.forget(func(s silence) bool { return !s.renewTime.Equal(c.leases.RenewTime(s.node)) })
 
 	t := c.trust()
-	if !t.file.powerOn {
+	if !t.file.PowerOn {
 		return
 	}
 
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	for _, name := range c.cfg.Reboots() {
+	for _, name := range c.cfg.Planner.NodesWithOrder(plan.RebootMachine) {
 		node := c.getUnfenced(name)
 		s := c.silenceOf(name)
 		if node == nil {
@@ -123,7 +125,7 @@ func (c *Controller) readBeforeReboots(ctx context.Context) {
 		}
 		if proven := t.methodsWith(node, passed); len(proven) > 0 {
 			read := func() {
-				result := c.call.verifyOff(ctx, proven[0], nil)
+				result := c.call.VerifyOff(ctx, proven[0], nil)
 				c.readings.note(s, result, c.cfg.Clock.Now())
 			}
 			wg.Go(func() { c.withinQuota(node, "read before reboot", read) })
@@ -133,7 +135,7 @@ func (c *Controller) readBeforeReboots(ctx context.Context) {
 
 // readAgain reports whether a machine is still to be switched off. It reads the power first where that matters, since the
 // last reading may be a minute old.
-func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m method, p *progress) (bool, error) {
+func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m power.Method, p *progress) (bool, error) {
 	if isBeingFenced(node.Node) {
 		return true, nil
 	}
@@ -145,7 +147,7 @@ func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m method
 
 	// Under a quota, the last reading may have missed a shutdown, after which the machine must stay off.
 	s := silence{node.Name, node.renewTime}
-	restsOnReading := slices.Contains(c.cfg.Reboots(), node.Name) || c.readings.get(s).isOff || m[0].hasQuota()
+	restsOnReading := slices.Contains(c.cfg.Planner.NodesWithOrder(plan.RebootMachine), node.Name) || c.readings.get(s).isOff || m[0].HasQuota()
 
 	switch {
 	case !blackoutEndedAt.IsZero():
@@ -154,7 +156,7 @@ func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m method
 			return false, err
 		}
 	case restsOnReading:
-		result := c.call.verifyOff(ctx, m, nil)
+		result := c.call.VerifyOff(ctx, m, nil)
 		c.readings.note(s, result, c.cfg.Clock.Now())
 	default:
 		return true, nil
@@ -169,14 +171,14 @@ func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m method
 // listReboots returns the first node whose machine has run for long enough without the node coming back, if there is one.
 // The others wait until the Planner has counted its power-off.
 func (c *Controller) listReboots() []string {
-	due := slices.DeleteFunc(c.cfg.Reboots(), func(name string) bool {
+	due := slices.DeleteFunc(c.cfg.Planner.NodesWithOrder(plan.RebootMachine), func(name string) bool {
 		node, err := c.nodes.Get(name)
 		onSince := c.readings.get(c.silenceOf(name)).onSince
 		if err != nil || onSince.IsZero() || c.cfg.Clock.Since(onSince) < bootsWithin {
 			return true
 		}
 		t := c.trust()
-		return !t.file.powerOn || len(t.methodsWith(node, passed)) == 0
+		return !t.file.PowerOn || len(t.methodsWith(node, passed)) == 0
 	})
 	return due[:min(1, len(due))]
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -170,7 +171,7 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 
 	// The record is an earlier leader's, whose "off" may still be on its way. It would undo an "on" that is sent before then.
 	if rec.Phase != "" && p.uncertainUntil.IsZero() {
-		p.uncertainUntil = now.Add(c.file.Load().longestTimeout(node.Node))
+		p.uncertainUntil = now.Add(c.file.Load().LongestTimeout(node.Node))
 	}
 
 	if tainted && p.offSince.IsZero() {
@@ -248,11 +249,11 @@ func (c *Controller) isWanted(node nodeWithLease, readsOff bool) bool {
 	down := failed && silent
 	oursToFence := !paused && !nodestate.HasOutOfService(node.Node)
 
-	planned := slices.Concat(c.cfg.Planner.PowerOffs(), c.listReboots())
+	planned := slices.Concat(c.cfg.Planner.NodesWithOrder(plan.SwitchMachineOff), c.listReboots())
 	// readsOff means that the device found the machine off before we switched it. As in maintenance, its power is then
-	// only read, and InMaintenance lists both kinds of node.
+	// only read, and the plan has that order for both kinds of node.
 	if c.isInMaintenance(node.Node) || readsOff {
-		planned = c.cfg.InMaintenance()
+		planned = c.cfg.Planner.NodesWithOrder(plan.ReadMachine)
 	}
 
 	return down && oursToFence && slices.Contains(planned, node.Name)
@@ -263,7 +264,7 @@ func (c *Controller) isWanted(node nodeWithLease, readsOff bool) bool {
 // is known not to answer on the network at all.
 func (c *Controller) dueAt(node *v1.Node) time.Time {
 	due := c.bootEndsAt(node)
-	if delay := c.file.Load().delay; delay > 0 && !c.cfg.Evidence.Evidence().IsSilent(node.Name) {
+	if delay := c.file.Load().Delay; delay > 0 && !c.cfg.Evidence.Evidence().IsSilent(node.Name) {
 		return move.Latest(due, nodestate.Reported(node).Since.Add(delay))
 	}
 	return due

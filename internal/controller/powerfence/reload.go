@@ -7,6 +7,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 func (c *Controller) reload(ctx context.Context) {
@@ -41,7 +42,7 @@ func (c *Controller) syncConfigMaps(ctx context.Context) error {
 // reloadFile reports whether the file has changed. A bad one leaves the last good one in use.
 func (c *Controller) reloadFile(ctx context.Context) (changed bool) {
 	last := c.file.Load()
-	f, err := rereadFile(c.cfg.File, last)
+	f, err := power.RereadFile(c.cfg.File, last)
 	c.metrics.invalidFile.Set(oneIf(err != nil))
 	if err != nil {
 		c.fileError.Store(new(err.Error()))
@@ -55,6 +56,6 @@ func (c *Controller) reloadFile(ctx context.Context) (changed bool) {
 		return false
 	}
 	c.file.Store(f)
-	klog.FromContext(ctx).Info("Read the changed power devices", "namedNodes", len(f.byName), "templates", len(f.templates))
+	klog.FromContext(ctx).Info("Read the changed power devices", "namedNodes", len(f.ByName), "templates", len(f.Templates))
 	return true
 }

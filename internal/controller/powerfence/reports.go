@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 // longLock is how long a machine must be locked before that counts as a missing right. Two hourly checks in a row reach it.
@@ -23,33 +24,33 @@ type reports struct {
 	lockedSince map[string]time.Time
 }
 
-func (r *reports) get(d device) (report agentspec.Report, known bool) {
-	if !d.isBuiltIn() {
+func (r *reports) get(d power.Device) (report agentspec.Report, known bool) {
+	if !d.IsBuiltIn() {
 		return report, false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	report, known = r.byTarget[d.target()]
+	report, known = r.byTarget[d.Target()]
 	return report, known
 }
 
-func (r *reports) set(d device, report agentspec.Report) {
+func (r *reports) set(d power.Device, report agentspec.Report) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.byTarget[d.target()] = report
+	r.byTarget[d.Target()] = report
 }
 
 // denyIfLongLocked makes a lock of the machine that lasts count as a missing right to switch it. A short one, as for a
 // nightly backup, should page no operator.
-func (r *reports) denyIfLongLocked(d device, report agentspec.Report, now time.Time) agentspec.Report {
+func (r *reports) denyIfLongLocked(d power.Device, report agentspec.Report, now time.Time) agentspec.Report {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	switch since, known := r.lockedSince[d.target()]; {
+	switch since, known := r.lockedSince[d.Target()]; {
 	case report.Lock == "":
-		delete(r.lockedSince, d.target())
+		delete(r.lockedSince, d.Target())
 	case !known:
-		r.lockedSince[d.target()] = now
+		r.lockedSince[d.Target()] = now
 	case now.Sub(since) >= longLock:
 		report.MaySwitch = agentspec.RightDenied
 		report.Remedy = report.Lock
@@ -57,18 +58,18 @@ func (r *reports) denyIfLongLocked(d device, report agentspec.Report, now time.T
 	return report
 }
 
-func (r *reports) noteDestroyed(d device) {
+func (r *reports) noteDestroyed(d power.Device) {
 	report, _ := r.get(d)
 	report.Destroyed = true
 	r.set(d, report)
 }
 
 // retain forgets the devices that none of the nodes has.
-func (r *reports) retain(f *file, nodes []*v1.Node) {
+func (r *reports) retain(f *power.File, nodes []*v1.Node) {
 	targets := sets.New[string]()
 	for _, node := range nodes {
-		for _, d := range f.devicesOf(node) {
-			targets.Insert(d.target())
+		for _, d := range f.DevicesOf(node) {
+			targets.Insert(d.Target())
 		}
 	}
 

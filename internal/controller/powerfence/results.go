@@ -1,8 +1,6 @@
 package powerfence
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -11,6 +9,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 // ProofsConfigMap has the results of the power tests, in format version 1: one key for each tested method of a node.
@@ -76,8 +76,8 @@ func (all results) byPattern() map[string]result {
 
 // resultKey returns the key of a method's test result. It changes with what the method switches, and not with its
 // credentials or timeouts.
-func resultKey(node string, m method) string {
-	return fmt.Sprintf("%.200s_%s", node, digest(node+"\n"+m.target()))
+func resultKey(node string, m power.Method) string {
+	return fmt.Sprintf("%.200s_%s", node, power.Digest(node+"\n"+m.Target()))
 }
 
 // parseResults reads the stored results. A value that cannot be read counts as a failure, because it may have been one.
@@ -95,8 +95,8 @@ func parseResults(data map[string]string) results {
 }
 
 // findTested returns the method of the node that a key is about, or nil if the file no longer has it.
-func (f *file) findTested(node *v1.Node, key string) method {
-	for _, m := range methodsOf(f.devicesOf(node)) {
+func findTested(f *power.File, node *v1.Node, key string) power.Method {
+	for _, m := range power.MethodsOf(f.DevicesOf(node)) {
 		if resultKey(node.Name, m) == key {
 			return m
 		}
@@ -105,10 +105,5 @@ func (f *file) findTested(node *v1.Node, key string) method {
 }
 
 func machineOf(node *v1.Node) string {
-	return digest(node.Spec.ProviderID + "\n" + strings.ToLower(node.Status.NodeInfo.SystemUUID))
-}
-
-func digest(text string) string {
-	sum := sha256.Sum256([]byte(text))
-	return hex.EncodeToString(sum[:8])
+	return power.Digest(node.Spec.ProviderID + "\n" + strings.ToLower(node.Status.NodeInfo.SystemUUID))
 }

@@ -14,14 +14,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
-)
-
-// Reasons that only forecasts have.
-const (
-	noOutlet       move.Reason = "NoOutlet"
-	powerUnchecked move.Reason = "PowerUnchecked"
 )
 
 // maxNames bounds a list of names in a message, in bytes.
@@ -77,7 +72,7 @@ func (c *Controller) Problems() (problems []status.Problem) {
 
 	vetoes := t.findVetoes(slices.DeleteFunc(slices.Clone(nodes), c.needsNoRight(t)))
 	delays := slices.Concat(
-		checkDelay("delay in the file of --power-config", t.file.delay),
+		checkDelay("delay in the file of --power-config", t.file.Delay),
 		checkDelay("--reconnect-timeout (chart: failover.reconnectTimeout)", c.cfg.ReconnectTimeout),
 	)
 	return slices.Concat(problems, vetoes, c.findUnverifiedRights(t, nodes, isSpared), c.findSilentDevices(t), delays)
@@ -153,9 +148,9 @@ func (t trust) findUnverified(nodes []*v1.Node, isSpared func(*v1.Node) bool) (n
 		}
 	}
 
-	isUnverified := func(m method) bool {
+	isUnverified := func(m power.Method) bool {
 		report, known := t.reports.get(m[0])
-		return known && report.MaySwitch == agentspec.RightUnknown && !rebooted.Has(m[0].account())
+		return known && report.MaySwitch == agentspec.RightUnknown && !rebooted.Has(m[0].Account())
 	}
 
 	for _, node := range nodes {
@@ -174,9 +169,9 @@ func (c *Controller) NeedRebootTest() []string {
 	isSpared := func(node *v1.Node) bool { return !c.isUp(node) || recordOf(node).Destroyed || findHarm(node) != "" }
 
 	// A built-in agent that has not answered yet may still prove its entry without a reboot.
-	needsReboot := func(m method) bool {
+	needsReboot := func(m power.Method) bool {
 		_, hasAnswered := t.reports.get(m[0])
-		return hasAnswered || !m.isBuiltIn()
+		return hasAnswered || !m.IsBuiltIn()
 	}
 
 	names := sets.New(t.findUnverified(nodes, isSpared)...)
@@ -195,6 +190,7 @@ func (c *Controller) findSilentDevices(t trust) (problems []status.Problem) {
 	for _, name := range c.Unreachable() {
 		switch node, err := c.nodes.Get(name); {
 		case err != nil, recordOf(node).Destroyed:
+			continue // there is no machine left to switch
 		case len(c.answering(t, node)) > 0:
 			spare = append(spare, name)
 		default:
@@ -240,7 +236,7 @@ func (c *Controller) Caveats() move.Check {
 }
 
 // expected returns the methods that a forecast relies on. Those of a node that is down cannot be checked.
-func (c *Controller) expected(t trust, node *v1.Node) []method {
+func (c *Controller) expected(t trust, node *v1.Node) []power.Method {
 	if c.isRunning(node.Name) {
 		return c.answering(t, node)
 	}
@@ -248,26 +244,30 @@ func (c *Controller) expected(t trust, node *v1.Node) []method {
 }
 
 func (c *Controller) findCaveats(t trust, node *v1.Node, losesPower bool) (caveats []move.Caveat) {
-	add := func(result status.Result, reason move.Reason, detail string) {
-		caveats = append(caveats, move.Caveat{Result: result, Finding: move.Finding{Reason: reason, Detail: detail}})
-	}
-
 	wait := c.waits.get(node.Name)
 	expected := c.expected(t, node)
 	stuck := wait.LastError != "" || c.cfg.Clock.Now().After(wait.Deadline)
 	switch {
-	case wait.Reason == string(waitOff) && stuck:
-		add(status.Blocked, waitOff, wait.Message+": "+cmp.Or(wait.LastError, "the deadline has passed"))
+	case wait.Reason == string(move.PowerOff) && stuck:
+		caveats = append(caveats, move.Caveat{Result: status.Blocked, Finding: move.Finding{
+			Reason: move.PowerOff, Detail: wait.Message + ": " + cmp.Or(wait.LastError, "the deadline has passed"),
+		}})
 	case len(expected) == 0:
-		add(status.Unknown, powerUnchecked, "no power device of node "+node.Name+" has answered yet")
-	case losesPower && !slices.ContainsFunc(expected, method.isOutlets):
-		add(status.Blocked, noOutlet, "no device could verify that node "+node.Name+" is off if its BMC or its host lost power too")
+		caveats = append(caveats, move.Caveat{Result: status.Unknown, Finding: move.Finding{
+			Reason: move.PowerUnproven, Remedy: "ask again when the leader has checked the devices",
+			Detail: "no power device of node " + node.Name + " has answered yet",
+		}})
+	case losesPower && !slices.ContainsFunc(expected, power.Method.IsOutlets):
+		caveats = append(caveats, move.Caveat{Result: status.Blocked, Finding: move.Finding{
+			Reason: move.NoPowerFence, Remedy: move.AddOutlets,
+			Detail: "no device could verify that node " + node.Name + " is off if its BMC or its host lost power too",
+		}})
 	}
 
-	if t.file.delay > 0 {
+	if t.file.Delay > 0 {
 		caveats = append(caveats, move.Caveat{Result: status.Delayed, Finding: move.Finding{
-			Reason: waitOff, Remedy: "shorten that delay for an earlier move",
-			Detail: fmt.Sprintf("the machine would be switched off %v after node %s has failed (delay in the power file)", t.file.delay, node.Name),
+			Reason: move.PowerOff, Remedy: "shorten that delay for an earlier move",
+			Detail: fmt.Sprintf("the machine would be switched off %v after node %s has failed (delay in the power file)", t.file.Delay, node.Name),
 		}})
 	}
 

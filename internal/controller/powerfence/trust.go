@@ -13,11 +13,12 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 // trust decides which methods of a file may be used, by the results of their tests and the reports of their agents.
 type trust struct {
-	file      *file
+	file      *power.File
 	results   results
 	byPattern map[string]result
 	// reports and nodes are live, unlike the fields above. They show what the agents and the Nodes say about the machines.
@@ -38,7 +39,7 @@ func (c *Controller) trust() trust {
 
 // whyTestIsNeeded returns why only proven methods may be used, or "" if the power file accepts an unproven one.
 func (c *Controller) whyTestIsNeeded(t trust) string {
-	if t.file.requireProof {
+	if t.file.RequireProof {
 		return "an entry that names another machine would allow two writers; requireProof: false in the power file accepts that risk"
 	}
 
@@ -46,10 +47,14 @@ func (c *Controller) whyTestIsNeeded(t trust) string {
 	// machine while its own node goes on writing.
 	for _, key := range slices.Sorted(maps.Keys(t.results)) {
 		r := t.results[key]
-		switch node, err := c.nodes.Get(r.Node); {
-		case err != nil:
-			// The Node is gone, and its result says nothing about the file any more.
-		case r.Outcome == failed && t.file.findTested(node, key) != nil:
+		node, err := c.nodes.Get(r.Node)
+		// The Node is gone, and its result says nothing about the file any more.
+		if err != nil {
+			continue
+		}
+
+		switch {
+		case r.Outcome == failed && findTested(t.file, node, key) != nil:
 			return "the entry of node " + r.Node + " has failed its power test, so others may be as wrong"
 		case r.Outcome == failed && t.isUntested(node):
 			return "the entry of node " + r.Node + " has failed its power test, and has not passed one since it was changed"
@@ -79,7 +84,7 @@ func (t trust) forReading() trust {
 }
 
 // resultOf returns the result that counts for a method of a node. What speaks against it outweighs any pass.
-func (t trust) resultOf(node *v1.Node, m method) result {
+func (t trust) resultOf(node *v1.Node, m power.Method) result {
 	tested := t.testOf(node, m)
 	report, known := t.reports.get(m[0])
 	if !known {
@@ -98,7 +103,7 @@ func (t trust) resultOf(node *v1.Node, m method) result {
 }
 
 // testOf returns the stored result that counts for a method of a node.
-func (t trust) testOf(node *v1.Node, m method) result {
+func (t trust) testOf(node *v1.Node, m power.Method) result {
 	own := t.results[resultKey(node.Name, m)]
 
 	// A node's own pass counts only for the machine that was tested, since the Node may have registered again from
@@ -107,30 +112,30 @@ func (t trust) testOf(node *v1.Node, m method) result {
 	case own.Outcome == failed, own.Outcome == passed && own.Machine == machineOf(node):
 		return own
 	default:
-		return t.byPattern[m.pattern()]
+		return t.byPattern[m.Pattern()]
 	}
 }
 
 // methodsWith returns the node's methods that have one of the outcomes, in the order of the file.
-func (t trust) methodsWith(node *v1.Node, outcomes ...outcome) []method {
-	return slices.DeleteFunc(methodsOf(t.file.devicesOf(node)), func(m method) bool {
+func (t trust) methodsWith(node *v1.Node, outcomes ...outcome) []power.Method {
+	return slices.DeleteFunc(power.MethodsOf(t.file.DevicesOf(node)), func(m power.Method) bool {
 		return !slices.Contains(outcomes, t.resultOf(node, m).Outcome)
 	})
 }
 
 // plausible returns the methods that are not known to be wrong.
-func (t trust) plausible(node *v1.Node) []method { return t.methodsWith(node, passed, unproven) }
+func (t trust) plausible(node *v1.Node) []power.Method { return t.methodsWith(node, passed, unproven) }
 
 // startable returns the methods that serve as witnesses, and are switched on. Neither can give a volume two writers,
 // so a failure of their pattern on another node does not count.
-func (t trust) startable(node *v1.Node) []method {
-	return slices.DeleteFunc(methodsOf(t.file.devicesOf(node)), func(m method) bool {
+func (t trust) startable(node *v1.Node) []power.Method {
+	return slices.DeleteFunc(power.MethodsOf(t.file.DevicesOf(node)), func(m power.Method) bool {
 		return t.results[resultKey(node.Name, m)].Outcome == failed || t.resultOf(node, m).Outcome == wrongMachine
 	})
 }
 
 // usable returns the methods whose "off" is relied on.
-func (t trust) usable(node *v1.Node) []method {
+func (t trust) usable(node *v1.Node) []power.Method {
 	if t.testNeeded() != "" {
 		return t.methodsWith(node, passed)
 	}
@@ -149,8 +154,8 @@ func (t trust) findObstacle(node *v1.Node) string {
 	if why := t.findVeto(node); why != "" {
 		return "its entry is not used, because " + why
 	}
-	for _, d := range t.file.devicesOf(node) {
-		if _, known := t.reports.get(d); d.isBuiltIn() && !known {
+	for _, d := range t.file.DevicesOf(node) {
+		if _, known := t.reports.get(d); d.IsBuiltIn() && !known {
 			return fmt.Sprintf("agent %s has not named its machine yet, and %s", d, t.testNeeded())
 		}
 	}

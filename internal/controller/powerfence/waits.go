@@ -17,20 +17,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// The waits of a fence. Their deadlines and remedies are in internal/moving/move.
-const (
-	waitDelay                    = move.PowerOffDelayed
-	waitOff                      = move.PowerOff
-	waitCordoned                 = move.CordonedNotOff
-	waitUncertain    move.Reason = "PowerOffUncertain"
-	waitEmptying     move.Reason = "MachineEmptying"
-	waitKeptOff      move.Reason = "KeptOff"
-	waitOn           move.Reason = "MachineNotStarted"
-	waitBoot         move.Reason = "MachineBooting"
-	waitUnidentified move.Reason = "MachineUnidentified"
-	waitEnd          move.Reason = "MachineNotReleased"
-)
-
 // waits has what the fence of each node is waiting for.
 type waits struct {
 	mu     sync.Mutex
@@ -93,15 +79,15 @@ func (c *Controller) Waits() (all []status.Wait) {
 // correctForReturn replaces the wait of a node that has come back during a call to its device, which may take minutes.
 func (c *Controller) correctForReturn(wait status.Wait) status.Wait {
 	node, err := c.nodes.Get(wait.Node)
-	awaitsOff := wait.Reason == string(waitOff) || wait.Reason == string(waitCordoned)
+	awaitsOff := wait.Reason == string(move.PowerOff) || wait.Reason == string(move.CordonedNotOff)
 	if err != nil || !awaitsOff || !c.stateOf(node).Alive() {
 		return wait
 	}
 
-	wait.Reason = string(waitUncertain)
+	wait.Reason = string(move.PowerOffUncertain)
 	wait.Remedy = ""
 	wait.Message = "node " + node.Name + " responds again, and a call to its power device has not ended yet"
-	wait.Deadline = c.cfg.Clock.Now().Add(c.file.Load().longestTimeout(node))
+	wait.Deadline = c.cfg.Clock.Now().Add(c.file.Load().LongestTimeout(node))
 	return wait
 }
 
@@ -120,7 +106,7 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 	next := decide(v)
 	switch {
 	case next == stepDelay:
-		reason = waitDelay
+		reason = move.PowerOffDelayed
 		wait.Message = machine + " is switched off after " + c.describeDelay(node)
 		wait.Since = nodestate.Reported(node).Since
 		wait.Deadline = c.dueAt(node).Add(2 * tick)
@@ -128,7 +114,7 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 		reason = move.TaintRemoved
 		wait.Message = move.TaintRemoved.Row().Meaning
 	case next == stepOff, next == stepVerify:
-		reason = waitOff
+		reason = move.PowerOff
 		wait.Message = machine + " is not verified to be off yet"
 		// Each attempt rewrites the record, so its time is not that of the first.
 		if state := nodestate.Reported(node); v.phase == phaseSwitchingOff && state.Unknown() {
@@ -139,28 +125,28 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 	case v.phase == "", next == stepDestroyed:
 		return wait
 	case next == stepStayOff:
-		reason = waitKeptOff
+		reason = move.KeptOff
 		wait.Message = machine + " is not switched on, because " + v.keptOff
 		if len(c.trust().startable(node)) == 0 || awaitsStart(node) {
-			reason = waitOn // the operator has not asked for this
+			reason = move.MachineNotStarted // the operator has not asked for this
 		}
 	case next == stepOn:
-		reason = waitOn
+		reason = move.MachineNotStarted
 		wait.Message = machine + " is not switched on yet"
 	case next == stepEnd, next == stepUntaint, next == stepAbandon, next == stepStop:
-		reason = waitEnd
+		reason = move.MachineNotReleased
 		wait.Message = "node " + node.Name + " still has the record or the taint of its power fence"
 	case v.renewing && !p.offSince.IsZero():
-		reason = waitUnidentified
+		reason = move.MachineUnidentified
 		wait.Message = "node " + node.Name + " was switched off and renews its Lease, but has not reported its boot ID; no other machine is switched off until it does"
 	case v.phase == phaseOn:
-		reason = waitBoot
+		reason = move.MachineBooting
 		wait.Message = machine + " was switched on, and has not reported a new boot"
 	case v.emptying:
-		reason = waitEmptying
+		reason = move.MachineEmptying
 		wait.Message = fmt.Sprintf("%s stays off until these have left it: %s", machine, cmp.Or(listNames(c.listRemaining(node, p)), "its volumes"))
 	default:
-		reason = waitUncertain
+		reason = move.PowerOffUncertain
 		wait.Message = "an earlier call may still switch off " + machine
 		wait.Deadline = move.Latest(p.uncertainUntil, p.offSince).Add(abandonAfter + requestTimeout)
 	}
@@ -178,7 +164,7 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 func (c *Controller) describeMaintenance(node *v1.Node) (_ move.Reason, message string, deadline time.Time) {
 	machine := "the machine of node " + node.Name
 	if until, rebooting := c.cfg.Evidence.Evidence().Rebooting[node.Name]; rebooting && !node.Spec.Unschedulable {
-		return waitDelay, machine + " has announced a shutdown, and has time to boot", until.Add(requestTimeout)
+		return move.PowerOffDelayed, machine + " has announced a shutdown, and has time to boot", until.Add(requestTimeout)
 	}
-	return waitCordoned, machine + " is cordoned, and is not verified to be off", time.Time{}
+	return move.CordonedNotOff, machine + " is cordoned, and is not verified to be off", time.Time{}
 }

@@ -24,7 +24,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
 
 const (
@@ -36,8 +36,8 @@ const (
 
 // Config has what the controller needs.
 type Config struct {
-	// Troubles returns the records of the last plan. They name no pod before the informers have synced.
-	Troubles func() move.Troubles
+	// Plan returns the last plan. It names no pod before the informers have synced.
+	Plan func() plan.Plan
 	// StillFailed confirms the failure of a node with the API server.
 	StillFailed func(ctx context.Context, node string) (bool, error)
 	IsLeader    func() bool
@@ -112,10 +112,10 @@ func (c *Controller) Run(ctx context.Context) error {
 }
 
 // Note is called with each plan, since a whole move may fit between two rounds.
-func (c *Controller) Note(troubles move.Troubles) {
+func (c *Controller) Note(latest plan.Plan) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for node, t := range troubles.ByNode {
+	for node, t := range latest.Nodes {
 		for _, pod := range slices.Concat(t.Down, t.Leaving) {
 			if c.noted[node] == nil {
 				c.noted[node] = map[types.UID]*v1.Pod{}
@@ -139,11 +139,11 @@ func (c *Controller) awaitNoted() {
 }
 
 func (c *Controller) reconcile(ctx context.Context) error {
-	current := c.cfg.Troubles()
+	current := c.cfg.Plan()
 	c.Note(current)
 	c.awaitNoted()
 
-	troubles := current.ByNode
+	troubles := current.Nodes
 	errs := []error{c.replaceBlockedControllers(ctx)}
 	for node, p := range c.failovers {
 		now := c.cfg.Clock.Now()
@@ -214,7 +214,7 @@ func (c *Controller) mayActOn(ctx context.Context, name string) (bool, error) {
 	}
 
 	// The pods of a node that is back work. In a mass failure they probably work too, and have nowhere to go.
-	withinLimits := !c.cfg.Troubles().MassFailure
+	withinLimits := !c.cfg.Plan().MassFailure
 	return failed && withinLimits && c.cfg.IsLeader(), nil
 }
 
@@ -223,6 +223,7 @@ func (c *Controller) deletePod(ctx context.Context, pod *v1.Pod) (deleted bool) 
 	err := c.cfg.Client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &pod.UID}})
 	switch {
 	case apierrors.IsNotFound(err), apierrors.IsConflict(err):
+		return false // the pod with this UID is gone already
 	case err != nil:
 		c.metrics.deletions.WithLabelValues("failed").Inc()
 		c.cfg.Recorder.Eventf(pod, v1.EventTypeWarning, ReasonReplaceFailed,

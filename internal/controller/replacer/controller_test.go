@@ -19,8 +19,8 @@ import (
 	"k8s.io/component-base/metrics"
 	clocktesting "k8s.io/utils/clock/testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -53,15 +53,15 @@ func newFixture(t *testing.T) *fixture {
 	})
 	var err error
 	f.Controller, err = New(Config{
-		Troubles: func() move.Troubles {
-			return move.Troubles{ByNode: map[string]move.Trouble{"dead": {Down: f.down, Leaving: f.leaving}}, MassFailure: f.massFailure}
+		Plan: func() plan.Plan {
+			return plan.Plan{Nodes: map[string]plan.Node{"dead": {Down: f.down, Leaving: f.leaving}}, MassFailure: f.massFailure}
 		},
 		StillFailed: func(context.Context, string) (bool, error) { return !f.returned, nil },
 		Needs: func(context.Context, []*v1.Pod) func(*v1.Pod) bool {
 			return func(pod *v1.Pod) bool { return strings.HasPrefix(pod.Name, "dns") }
 		},
 		IsLeader: func() bool { return !f.deposed },
-		Client:   client, Informers: kube.NewInformers(client), Recorder: f.events, Registry: metrics.NewKubeRegistry(), Clock: clocktesting.NewFakeClock(time.Now()),
+		Client:   client, Informers: kubecache.NewInformers(client), Recorder: f.events, Registry: metrics.NewKubeRegistry(), Clock: clocktesting.NewFakeClock(time.Now()),
 	})
 	f.must(err)
 	core := f.cfg.Informers.Core().V1()
@@ -239,7 +239,7 @@ func TestBystanderIsReplacedOnlyAtADeadEnd(t *testing.T) {
 
 func TestMoveBetweenTwoRoundsIsFollowed(t *testing.T) {
 	f := newFixture(t)
-	f.Note(f.cfg.Troubles())
+	f.Note(f.cfg.Plan())
 	f.removeDatabase()
 	if f.run(deadline + interval); !slices.Equal(f.requested, []string{"dns"}) {
 		t.Errorf("deleted %v", f.requested)

@@ -51,9 +51,13 @@ func (c *Controller) choose(node string, p *progress, now time.Time) (chosen []*
 
 	served := c.ownersBeyond(node)
 	for _, pod := range pods {
-		switch owner := ownerOf(pod); {
-		case served.Has(owner), p.deleted[owner] >= podsPerReplicaSet, now.Sub(p.tried[pod.UID]) < retryAfter:
-		case len(chosen) < podsPerRound:
+		// A ReplicaSet needs only one pod elsewhere, and loses only a few for that. A pod that was just tried gets a pause.
+		owner := ownerOf(pod)
+		if served.Has(owner) || p.deleted[owner] >= podsPerReplicaSet || now.Sub(p.tried[pod.UID]) < retryAfter {
+			continue
+		}
+
+		if len(chosen) < podsPerRound {
 			served.Insert(owner)
 			chosen = append(chosen, pod)
 		}

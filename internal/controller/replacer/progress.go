@@ -9,7 +9,12 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
+
+// NoProgressTimeout is how long a failover may stand still before the pods without data of its node are replaced. It may
+// be waiting for one of them, such as DNS, a webhook or an attacher.
+const NoProgressTimeout = 10 * time.Second
 
 const (
 	// createdWithin is how long a pod may lack a successor before any pod of its node may be the cause.
@@ -43,7 +48,7 @@ func newProgress(now time.Time) *progress {
 }
 
 // observe applies the current plan. A pod stays awaited while it is in the plan, or awaitsSuccessor is true for it.
-func (p *progress) observe(t move.Trouble, awaitsSuccessor func(*v1.Pod) bool, now time.Time) {
+func (p *progress) observe(t plan.Node, awaitsSuccessor func(*v1.Pod) bool, now time.Time) {
 	if len(t.Leaving) != p.leaving {
 		p.leaving = len(t.Leaving)
 		p.since = now
@@ -60,7 +65,7 @@ func (p *progress) observe(t move.Trouble, awaitsSuccessor func(*v1.Pod) bool, n
 }
 
 func (p *progress) isOverdue(now time.Time) bool {
-	return now.Sub(p.since) >= move.NoProgress.Deadline().After
+	return now.Sub(p.since) >= NoProgressTimeout
 }
 
 // isAtADeadEnd reports whether a pod still lacks its successor so long after the failover began that any pod of the node

@@ -17,6 +17,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -70,7 +71,7 @@ func (t *trust) isCurrent(others sets.Set[string]) bool {
 func NewLeases(client kubernetes.Interface) (l *Leases, err error) {
 	l = &Leases{client: client, checked: make(chan struct{})}
 	l.trust.Store(&trust{})
-	if l.informer, err = kube.NewElectionInformer(client); err != nil {
+	if l.informer, err = kubecache.NewElectionInformer(client); err != nil {
 		return nil, err
 	}
 	if err := l.informer.SetTransform(limitRenewTime); err != nil {
@@ -97,7 +98,7 @@ func limitRenewTime(obj any) (any, error) {
 	if lease, ok := obj.(*coordinationv1.Lease); ok && now.Before(lease.Spec.RenewTime) {
 		lease.Spec.RenewTime = &now
 	}
-	return kube.Trim(obj)
+	return kubecache.Trim(obj)
 }
 
 func isGone(lease *coordinationv1.Lease) bool {

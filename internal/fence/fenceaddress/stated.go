@@ -91,3 +91,6 @@ func InStatus(node *v1.Node, types ...v1.NodeAddressType) (cidrs []string) {
 	}
 	return cidrs
 }
+
+// StateAddresses is the remedy for a node whose addresses are only a guess.
+const StateAddresses = "run the node monitor with nodeMonitor.readDevices, and create a NetworkFenceClass; or state all addresses of each node with --fence-addresses (failover.fenceAddresses in the chart)"

@@ -6,6 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 // maxPause bounds the pause between two trials, unless the cooldown is longer.
@@ -33,25 +34,15 @@ type Breaker struct {
 	LastFailure time.Time
 }
 
-// BreakerState is one of the three states of a circuit breaker.
-type BreakerState string
-
-// A closed breaker allows all moves, an open one none, and a half-open one trials.
-const (
-	Closed   BreakerState = "closed"
-	Open     BreakerState = "open"
-	HalfOpen BreakerState = "half-open"
-)
-
 // State names the state of the breaker.
-func (b Breaker) State() BreakerState {
+func (b Breaker) State() string {
 	switch {
 	case !b.Open:
-		return Closed
+		return status.BreakerClosed
 	case b.Trials == 0:
-		return Open
+		return status.BreakerOpen
 	default:
-		return HalfOpen
+		return status.BreakerHalfOpen
 	}
 }
 
@@ -61,7 +52,7 @@ func (b Breaker) next(now time.Time, cooldown time.Duration, d Domain, underWay 
 		return Breaker{}
 	}
 
-	if b.State() == Closed {
+	if b.State() == status.BreakerClosed {
 		if !d.exceedsLimit() {
 			return b
 		}
@@ -75,7 +66,7 @@ func (b Breaker) next(now time.Time, cooldown time.Duration, d Domain, underWay 
 		return Breaker{}
 	}
 
-	if b.State() == Open {
+	if b.State() == status.BreakerOpen {
 		if now.Before(b.Until) {
 			return b
 		}

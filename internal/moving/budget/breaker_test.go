@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 func TestLimit(t *testing.T) {
@@ -33,22 +35,22 @@ func TestBreakerStates(t *testing.T) {
 	noon := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	at := func(minutes int) time.Time { return noon.Add(time.Duration(minutes) * time.Minute) }
 	b := Breaker{}
-	step := func(minute, failing, underWay int, want BreakerState) {
+	step := func(minute, failing, underWay int, want string) {
 		t.Helper()
 		if b = b.next(at(minute), cooldown, losing(failing, 2), underWay); b.State() != want {
 			t.Fatalf("minute %d: %s %+v, want %s", minute, b.State(), b, want)
 		}
 	}
-	step(0, 2, 0, Closed)
-	step(1, 3, 0, Open)
-	step(5, 0, 0, Open)
-	step(6, 3, 0, HalfOpen)
-	step(8, 3, 1, HalfOpen)
+	step(0, 2, 0, status.BreakerClosed)
+	step(1, 3, 0, status.BreakerOpen)
+	step(5, 0, 0, status.BreakerOpen)
+	step(6, 3, 0, status.BreakerHalfOpen)
+	step(8, 3, 1, status.BreakerHalfOpen)
 	if b = b.failed(at(8), cooldown).failed(at(8), cooldown); b.Until != at(18) {
 		t.Fatalf("after two trials that failed together: open until %s, want 12:18", b.Until)
 	}
-	step(17, 3, 0, Open)
-	step(18, 3, 0, HalfOpen)
+	step(17, 3, 0, status.BreakerOpen)
+	step(18, 3, 0, status.BreakerHalfOpen)
 	for minute, pause := range []int{20, 40, 60, 60} {
 		if b = b.failed(at(minute), cooldown); b.Until != at(minute+pause) {
 			t.Fatalf("failure %d: a pause of %s, want %d minutes", minute+2, b.Until.Sub(at(minute)), pause)
@@ -64,15 +66,15 @@ func TestBreakerStates(t *testing.T) {
 		}
 	}
 	// Two nodes that stay broken are within the limit, and no mass failure.
-	step(200, 2, 1, HalfOpen)
-	step(201, 2, 0, HalfOpen)
-	step(205, 2, 0, HalfOpen)
-	step(206, 2, 0, Closed)
-	step(207, 3, 0, Open)
-	step(212, 0, 0, Closed)
-	step(213, 3, 0, Open)
+	step(200, 2, 1, status.BreakerHalfOpen)
+	step(201, 2, 0, status.BreakerHalfOpen)
+	step(205, 2, 0, status.BreakerHalfOpen)
+	step(206, 2, 0, status.BreakerClosed)
+	step(207, 3, 0, status.BreakerOpen)
+	step(212, 0, 0, status.BreakerClosed)
+	step(213, 3, 0, status.BreakerOpen)
 	// A trial that failed, and whose pod runs after all, begins the next ones.
-	if b = b.succeeded(); b.State() != HalfOpen || b.Trials != 2 {
+	if b = b.succeeded(); b.State() != status.BreakerHalfOpen || b.Trials != 2 {
 		t.Fatalf("after a late success: %+v", b)
 	}
 	if b = b.next(at(214), cooldown, losing(9, NoLimit), 3); b != (Breaker{}) {

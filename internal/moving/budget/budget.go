@@ -55,8 +55,6 @@ func (l Ledger) clone() Ledger {
 type Observation struct {
 	// Now is the time of the plan, and Started is when this process began to lead.
 	Now, Started time.Time
-	// Complete is false while the list of nodes may lack some.
-	Complete bool
 
 	// Drivers are those whose pods may move.
 	Drivers []string
@@ -129,11 +127,8 @@ func Observe(limits Limits, ledger Ledger, seen Observation) (b *Budget, succeed
 
 	b.ledger.Spent = slices.DeleteFunc(b.ledger.Spent, func(s Spending) bool { return seen.Now.Sub(s.At) >= rateWindow })
 
-	// An incomplete list of nodes proves neither a mass failure nor its end.
-	if seen.Complete {
-		succeeded = b.updateTrials()
-		b.advanceBreakers()
-	}
+	succeeded = b.updateTrials()
+	b.advanceBreakers()
 
 	b.ledger.Trials = slices.DeleteFunc(b.ledger.Trials, func(t Trial) bool { return len(b.testedBy(t)) == 0 })
 	b.updateGrants()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -92,7 +93,7 @@ func (b *Budget) awaitsReconnects(circuit Circuit) bool {
 
 // timeFirstTrial sets the end of an open breaker's first pause, by what fails now.
 func (b *Budget) timeFirstTrial(circuit Circuit, d Domain, breaker Breaker) Breaker {
-	if !b.limits.EarlyTrial || breaker.State() != Open || breaker.Failures > 0 {
+	if !b.limits.EarlyTrial || breaker.State() != status.BreakerOpen || breaker.Failures > 0 {
 		return breaker
 	}
 
@@ -165,7 +166,7 @@ func (b *Budget) IsClosedFor(r Request) bool {
 }
 
 func (b *Budget) needsTrial(r Request) bool {
-	return b.hasBreaker(r, func(breaker Breaker) bool { return breaker.State() == HalfOpen })
+	return b.hasBreaker(r, func(breaker Breaker) bool { return breaker.State() == status.BreakerHalfOpen })
 }
 
 // AwaitsFirstSuccess reports whether a move would be a trial, and no trial has shown yet that a move helps.
@@ -194,18 +195,18 @@ func (b *Budget) checkBreakerOf(storage move.Storage, r Request) move.Findings {
 	}
 
 	switch breaker.State() {
-	case Open:
+	case status.BreakerOpen:
 		if !breaker.Calm.IsZero() && len(b.domainOf(circuit).Lost) == 0 {
 			return b.awaitReturns(circuit)
 		}
 		return move.Findings{{Reason: move.BreakerOpen, Until: breaker.Until, Detail: fmt.Sprintf(
 			"%s. At %s one pod is moved as a trial, and the others follow if it runs", b.describeMassFailure(circuit), text.Time(breaker.Until))}}
-	case HalfOpen:
+	case status.BreakerHalfOpen:
 		// Only as many pods move as there are trials, in case the storage fails on every node.
 		if !b.isTrial(r) && !b.hasRoomForTrial(circuit) {
 			return move.Findings{{Reason: move.BreakerHalfOpen, Detail: b.describeMassFailure(circuit) + ". Other pods are being moved as a trial, and this one follows if they run"}}
 		}
-	case Closed:
+	case status.BreakerClosed:
 		return b.checkUnconfirmed(PathsTo(storage))
 	}
 	return nil
@@ -300,7 +301,7 @@ func (b *Budget) FailingStorage() map[move.Storage]move.Finding {
 		if b.domainOf(circuit).StorageIsDown {
 			f.Detail += ". That storage is not known to work on any other node"
 		}
-		if breaker.State() == Open {
+		if breaker.State() == status.BreakerOpen {
 			f.Reason = move.BreakerOpen
 			f.Until = breaker.Until
 		}

@@ -12,7 +12,7 @@ import (
 // Explain returns the reason why a hold lasts, and names the volumes that cannot be released yet.
 func (h Hold) Explain(e Evidence) move.Finding {
 	if h.Err != nil {
-		return move.Finding{Reason: move.UnreadableHold, Detail: "the record of its hold cannot be read", Remedy: "once the node has no old mounts, annotate it " + volume.AnnotationUnfence + "=REASON"}
+		return move.Finding{Reason: move.UnreadableRecord, Detail: "the record of its hold cannot be read", Remedy: "once the node has no old mounts, annotate it " + volume.AnnotationUnfence + "=REASON"}
 	}
 
 	var left, moving, fenced []string

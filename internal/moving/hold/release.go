@@ -29,7 +29,7 @@ type Evidence struct {
 	// Clean reports whether the node monitor has found nothing left of a volume. If it is nil, no volume is reported.
 	Clean func(handle volume.Handle, node string, heldSince time.Time) bool
 	// Recovered reports whether a volume's failure no longer needs the hold: it works again, --suspect-for has passed, or
-	// internal/controller/failover needs the node for a pod that fits no other. If it is nil, every volume has recovered.
+	// the planner needs the node for a pod that fits no other. If it is nil, every volume has recovered.
 	Recovered func(handle volume.Handle, node string) bool
 	// Silent is true while the kubelet's port does not answer, and Kubernetes still has the node as Ready. A taint without
 	// a record then stays, because it keeps the scheduler from choosing a dead node.
@@ -116,7 +116,8 @@ func (h Hold) remaining(e Evidence) (left []volume.HeldVolume) {
 		switch {
 		case e.Moving.Has(v.PV):
 			left = append(left, v)
-		case unfence: // the user has checked the node
+		case unfence:
+			continue // the user has checked the node
 		case v.Fenced && !h.hasNoOldMount(v, e):
 			// If the volume were published to the node again, the old mount could write to it.
 			left = append(left, v)

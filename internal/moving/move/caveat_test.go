@@ -16,10 +16,10 @@ func aFencedPod() []status.Pod {
 }
 
 func TestTheMostSevereCaveatDecidesInAnyOrder(t *testing.T) {
-	delayed := Caveat{Finding{Reason: AttacherLeaseLong}, status.Delayed}
+	delayed := Caveat{Finding{Reason: DependencyLeaseLong}, status.Delayed}
 	unproven := Caveat{Finding{Reason: FenceUnproven}, Unproven}
 	unknown := Caveat{Finding{Reason: PeerFence}, status.Unknown}
-	blocked := Caveat{Finding{Reason: WebhookDown}, status.Blocked}
+	blocked := Caveat{Finding{Reason: DependencyDown}, status.Blocked}
 	for _, c := range []struct {
 		mild, severe Caveat
 		want         status.Outcome

@@ -97,6 +97,11 @@ func (fs Findings) Primary() Finding {
 	return fs[slices.IndexFunc(fs, func(f Finding) bool { return f.Effect() == effect })]
 }
 
+// Against returns the findings that speak against the move.
+func (fs Findings) Against() Findings {
+	return slices.DeleteFunc(slices.Clone(fs), func(f Finding) bool { return f.Effect() == Permits })
+}
+
 // Until is when the first finding may expire, or zero.
 func (fs Findings) Until() (until time.Time) {
 	for _, f := range fs {

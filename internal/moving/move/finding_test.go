@@ -20,7 +20,7 @@ func TestLongDetailIsCutAndKeepsItsRemedy(t *testing.T) {
 func TestObjectionQuotesOnlyTheStartOfAValue(t *testing.T) {
 	pod, long := &v1.Pod{}, strings.Repeat("\x00", 125_000)
 	pod.Annotations = map[string]string{volume.ScopeKey: long, volume.AnnotationAllowOwnerless: long}
-	for _, o := range []Objection{CheckOwnScope(pod), CheckOwner(pod)} {
+	for _, o := range []Finding{CheckOwnScope(pod), CheckOwner(pod)} {
 		if o.Reason == "" || len(o.Detail) > 500 {
 			t.Errorf("the objection %q has %d bytes", o.Reason, len(o.Detail))
 		}

@@ -32,16 +32,16 @@ type Claim struct {
 func PodName(pod *v1.Pod) string { return pod.Namespace + "/" + pod.Name }
 
 // CheckOwner objects to a pod that would not come back elsewhere, or that a deletion does not stop.
-func CheckOwner(pod *v1.Pod) Objection {
+func CheckOwner(pod *v1.Pod) Finding {
 	switch owner := metav1.GetControllerOfNoCopy(pod); {
 	case kube.IsMirror(pod), IsOwnedBy(pod, "Node"):
-		return Objection{Mirror, "pod " + PodName(pod) + " is static: its kubelet runs it from a file and a deletion does not stop it"}
+		return Finding{Reason: Mirror, Detail: "pod " + PodName(pod) + " is static: its kubelet runs it from a file and a deletion does not stop it"}
 	case owner != nil && owner.Kind == "DaemonSet":
-		return Objection{DaemonSet, "pod " + PodName(pod) + " belongs to a DaemonSet and would be recreated on the same node"}
+		return Finding{Reason: DaemonSet, Detail: "pod " + PodName(pod) + " belongs to a DaemonSet and would be recreated on the same node"}
 	case owner == nil && !Allows(pod, volume.AnnotationAllowOwnerless):
-		return Objection{Ownerless, "pod " + PodName(pod) + " has no controller to recreate it" + ignoredValue(pod, volume.AnnotationAllowOwnerless)}
+		return Finding{Reason: Ownerless, Detail: "pod " + PodName(pod) + " has no controller to recreate it" + ignoredValue(pod, volume.AnnotationAllowOwnerless)}
 	}
-	return Objection{}
+	return Finding{}
 }
 
 // Allows reports whether the pod has an annotation that waives a check.

@@ -51,17 +51,8 @@ func constantsOf(t *testing.T, dir, typeName string) (values []Reason) {
 
 func TestEveryReasonHasOneRowAndEveryRowAReason(t *testing.T) {
 	declared := map[Reason]bool{}
-	for dir, typeName := range map[string]string{".": "Reason", "../../../internal/controller/failover": "Code", "../../../pkg/hacontroller": "Reason", "../../../internal/controller/powerfence": "move.Reason"} {
-		for _, reason := range constantsOf(t, dir, typeName) {
-			declared[reason] = true
-		}
-	}
-	// These are hacontroller's released spellings of two rows.
-	for _, reason := range []Reason{"DaemonSet", "Ownerless"} {
-		if !declared[reason] {
-			t.Errorf("the released reason %s is gone", reason)
-		}
-		delete(declared, reason)
+	for _, reason := range constantsOf(t, ".", "Reason") {
+		declared[reason] = true
 	}
 	for _, row := range rows {
 		if !declared[row.Reason] {
@@ -102,8 +93,7 @@ const pageHead = `# Reasons
 A reason says why a pod is moved, or why not. Reasons appear in [events](events.md), in the answers of
 [status](../operate/status.md), and as the label ` + "`reason`" + ` of [metrics](metrics.md).
 What to do depends on the node, so ` + "`kubectl ha-sidecar status pod/NAME`" + ` gives the remedy. For example, it advises no reboot that would stop etcd.
-
-The metric of refused steps spells DaemonSetPod as DaemonSet, and OwnerlessPod as Ownerless.
+Cases that you answer in the same way share a reason, and its message says which case it is.
 `
 
 // setting matches the flags, annotations and taints in a sentence.
@@ -187,10 +177,10 @@ func TestPageOfReasonsIsMadeFromTheTable(t *testing.T) {
 }
 
 func TestRemediesForStorageWithoutAFence(t *testing.T) {
-	for _, reason := range []Reason{NoFence, NoPowerFence, "NoOutlet"} {
-		remedy := WithoutStorageFence(reason.Forecast().Remedy)
+	for _, usual := range []string{NoFence.Forecast().Remedy, NoPowerFence.Forecast().Remedy, AddOutlets} {
+		remedy := WithoutStorageFence(usual)
 		if strings.Contains(remedy, "fence test") || strings.Contains(remedy, "storage fence") || !strings.Contains(remedy, "power") {
-			t.Errorf("%s: %s", reason, remedy)
+			t.Error(remedy)
 		}
 	}
 }

@@ -9,9 +9,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// NoProgress is the wait before the replaceable pods of a failed node are deleted.
-const NoProgress Reason = "NoProgress"
-
 // defaultTolerationSeconds is how long Kubernetes leaves a pod on an unreachable node, unless the pod asks for more.
 const defaultTolerationSeconds = 300
 

@@ -2,7 +2,7 @@ package move
 
 import "cmp"
 
-// Effect is what a reason does to a move. Its values are those of failover.Action.
+// Effect is what a reason does to a move. Its values are those of the label action of the metrics.
 type Effect string
 
 // The effects, from the weakest to the strongest.

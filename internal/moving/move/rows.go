@@ -39,6 +39,9 @@ const (
 
 const acceptTwoMounts = "annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm"
 
+// AddOutlets is the remedy for a machine whose power devices would fail together with it.
+const AddOutlets = "add its switched outlets to the power file" + orUseFence + "; otherwise such a failure would wait until a person confirms that the machine is off"
+
 // DeclareShare prevents UnorderedMounts for a volume that is not known to be a network filesystem.
 const DeclareShare = "if the volume is a network filesystem, annotate its claim ha-sidecar.io/network-filesystem=true; or " + acceptTwoMounts
 
@@ -65,25 +68,25 @@ var withoutStorageFence = strings.NewReplacer(
 // WithoutStorageFence rewords a remedy for storage that is known to have no fence.
 func WithoutStorageFence(remedy string) string { return withoutStorageFence.Replace(remedy) }
 
-const addReplica = "run two replicas on different nodes (replicas in the chart)"
+// AddReplica is the remedy for an ha-sidecar that would die with a node.
+const AddReplica = "run two replicas on different nodes (replicas in the chart)"
 
 // besideDriver rewords the ways out whose settings a sidecar does not have.
 var besideDriver = strings.NewReplacer(
 	declareFence, setFence,
 	fenceVolume, "if `kubectl ha-sidecar fence test` passes for "+AnyClass+", set --fence (failover.fence in the chart)",
-	addReplica, "run two replicas on different nodes; in a driver's own pod, only if its manifests give all sidecars --leader-election",
+	AddReplica, "run two replicas on different nodes; in a driver's own pod, only if its manifests give all sidecars --leader-election",
 )
 
 // rows has all reasons. Those that delay are in waits.go.
 var rows = slices.Concat(waits, []Row{
 	// The failure.
-	{Reason: "ConfirmedInaccessible", Effect: Permits, Meaning: "the volume is confirmed to be inaccessible from the node"},
-	{Reason: "VolumeUnusable", Effect: Refuses, Meaning: "a volume of the pod has lost data, or is inaccessible from every node", Remedy: "check the storage system"},
-	{Reason: "InaccessibleEverywhere", Effect: Reports, Meaning: "the volume may be inaccessible from every node", Remedy: "a move cannot help, check the storage system"},
-	{Reason: "DataLoss", Effect: Reports, Meaning: "the driver reports lost data", Remedy: "a move cannot bring it back, restore from a copy"},
-	{Reason: "Degraded", Effect: Reports, Meaning: "the volume works with reduced capability, and is not moved"},
-	{Reason: "Suspect", Effect: Reports, Meaning: "the volume failed on the node, and is no longer monitored there"},
-	{Reason: "NotAttached", Effect: Reports, Meaning: "the volume is not attached to the node, and no pod there uses it"},
+	{Reason: MayMove, Effect: Permits, Meaning: "the volume is confirmed to be inaccessible from the node, and the message says what else allows the move"},
+	{Reason: VolumeUnusable, Effect: Refuses, Meaning: "a volume of the pod has lost data, or is inaccessible from every node", Remedy: "check the storage system"},
+	{Reason: MoveCannotHelp, Effect: Reports, Meaning: "the driver reports lost data, or the volume may be inaccessible from every node", Remedy: "a move cannot help, check the storage system"},
+	{Reason: Degraded, Effect: Reports, Meaning: "the volume works with reduced capability, and is not moved"},
+	{Reason: Suspect, Effect: Reports, Meaning: "the volume failed on the node, and is no longer monitored there"},
+	{Reason: NotAttached, Effect: Reports, Meaning: "the volume is not attached to the node, and no pod there uses it"},
 	{Reason: NotMonitored, Effect: Refuses, Meaning: "no node monitor checks the volumes on the pod's node, so a lost path may go unnoticed", Remedy: "run the node monitor there (nodeMonitor.enabled in the chart), unless the kubelet reports volume health; if Pod Security refuses its pods, label its namespace pod-security.kubernetes.io/enforce=privileged"},
 	{
 		Reason: NotWatched, Effect: Refuses, EndsIfOff: true,
@@ -95,19 +98,17 @@ var rows = slices.Concat(waits, []Row{
 	// The operator's settings.
 	{Reason: OnlyObserving, Effect: Reports, EndsIfOff: true, Meaning: "the pod is down, and failover only observes", Remedy: "set --failover-mode=enforce (failover.mode in the chart)"},
 	{Reason: NoAnswer, Effect: Refuses, EndsIfOff: true, Meaning: "the pod's node has failed, and no ha-sidecar has answered for the pod", Remedy: "install ha-sidecar, or resolve the problems that status shows"},
-	{Reason: "ModeOff", Effect: Reports, Meaning: "failover is switched off", Remedy: "--failover-mode=observe (failover.mode in the chart) shows what it would do"},
 	{Reason: Paused, Effect: Refuses, Action: Resume, Meaning: "failover is paused for the driver or the node", Remedy: "remove annotation ha-sidecar.io/paused to resume; ha-sidecar may then fence the node"},
-	{Reason: OptedOut, Effect: Refuses, EndsIfOff: true, Meaning: "the pod has opted out, or the fence would cut off a pod that has", Remedy: "to allow the move, set ha-sidecar.io/failover=enabled there"},
-	{Reason: NeighbourOptedOut, Effect: Refuses, EndsIfOff: true, Meaning: "the fence would cut off another pod that has opted out or not opted in; events call this OptedOut", Remedy: "to allow the move, set ha-sidecar.io/failover=enabled there; or, unless the two pods share a volume, annotate that pod's Namespace ha-sidecar.io/fence-veto=ignore"},
+	{Reason: OptedOut, Effect: Refuses, EndsIfOff: true, Meaning: "the pod has opted out", Remedy: "to allow the move, set ha-sidecar.io/failover=enabled there"},
+	{Reason: NeighbourOptedOut, Effect: Refuses, EndsIfOff: true, Meaning: "the fence would cut off another pod that has opted out or not opted in", Remedy: "to allow the move, set ha-sidecar.io/failover=enabled there; or, unless the two pods share a volume, annotate that pod's Namespace ha-sidecar.io/fence-veto=ignore"},
 	{Reason: NotOptedIn, Effect: Refuses, Meaning: "the pod has not opted in (--failover-scope=opt-in)", Remedy: "annotate its claim or its namespace ha-sidecar.io/failover=enabled"},
 	{Reason: ScopeInvalid, Effect: Refuses, Meaning: "ha-sidecar.io/failover has an unknown value", Remedy: "set it to enabled or disabled"},
-	{Reason: "PodNotSelected", Effect: Refuses, Meaning: "the pod selector does not select the pod, and its volume must not be detached while it runs", Remedy: "widen the pod selector"},
+	{Reason: PodNotSelected, Effect: Refuses, Meaning: "the pod is not among those that were selected for the move, or does not use its volumes", Remedy: "if the pod is down, read its events"},
 
 	// The pod.
 	{Reason: DaemonSet, Effect: Refuses, Meaning: "a pod of a DaemonSet would come back on the same node", Remedy: "repair its node"},
 	{Reason: Mirror, Effect: Refuses, Meaning: "the pod is static, so only its node can stop it", Remedy: "repair its node"},
 	{Reason: Ownerless, Effect: Refuses, Meaning: "no controller would recreate the pod", Remedy: "annotate it ha-sidecar.io/allow-ownerless=true to have it deleted anyway"},
-	{Reason: "OwnerlessAllowed", Effect: Permits, Meaning: "the pod has no controller, and is annotated to allow its permanent deletion"},
 	{
 		Reason: LeftToKubernetes, Effect: Refuses, EndsIfOff: true,
 		Meaning:    "deleting the pod would fail its Job or delete its ephemeral volume, so it is moved only once Kubernetes or a user has deleted it",
@@ -116,21 +117,12 @@ var rows = slices.Concat(waits, []Row{
 	},
 	{Reason: SharedVolume, Effect: Refuses, EndsIfOff: true, Meaning: "the pod shares a volume that only one node may write with a pod that stays", Remedy: "see the events of that pod"},
 	{Reason: LocalVolume, Effect: Refuses, Meaning: "a volume of the pod is on the disks of its dead node", Remedy: "repair the node"},
-	{Reason: "NowhereToGo", Effect: Refuses, Action: AddNode, Meaning: "no other node can run the pod", Remedy: "add, uncordon or repair a node that fits the pod and reaches its volumes"},
-	{Reason: StaysPending, Effect: Refuses, Meaning: "the pod would be deleted, but no node can run it beside the other pods of its failed node", Remedy: "add capacity for the pods of one node"},
+	{Reason: NowhereToGo, Effect: Refuses, Action: AddNode, Meaning: "no other node can run the pod", Remedy: "add, uncordon or repair a node that fits the pod and reaches its volumes"},
 	{Reason: ToleratesHold, Effect: Refuses, Meaning: "the pod tolerates the hold, so its successor could be scheduled to the failed node", Remedy: "limit the pod's tolerations to the keys that it needs"},
-	{
-		Reason: RequiredPodAffinity, Effect: Refuses,
-		Meaning:    "the pod must run on the node of a pod that is not moved",
-		Remedy:     "move both by hand, or make the affinity preferred",
-		Prevention: "make the affinity preferred",
-	},
 	{Reason: NeedsNewNode, Effect: Permits, Meaning: "no other node can run the pod, but a new node like the failed one could"},
-	{Reason: "DestinationUnchecked", Effect: Permits, Meaning: "the pod has scheduling constraints that ha-sidecar cannot check"},
+	{Reason: DestinationUnchecked, Effect: Permits, Meaning: "the pod has scheduling constraints that ha-sidecar cannot check"},
 
 	// The way.
-	{Reason: AddressAssumed, Effect: Permits, Meaning: "the storage may see the node at an address that the fence would not block, so the pod does not count as protected", Remedy: "run the node monitor with nodeMonitor.readDevices, and create a NetworkFenceClass; or state all addresses of each node with --fence-addresses (failover.fenceAddresses in the chart)"},
-	{Reason: "OutOfService", Effect: Permits, Meaning: "the machine is off"},
 	{
 		Reason: UnorderedMounts, Effect: Refuses,
 		Meaning:    "nothing keeps the pod's successor from mounting a volume that the old node still writes",
@@ -180,10 +172,8 @@ var rows = slices.Concat(waits, []Row{
 		Remedy:     "repair the node, or what keeps its machine from being switched off",
 		Prevention: "repair the failed nodes or the power device" + orDeclareFence,
 	},
-	{Reason: "NoOutlet", Effect: Refuses, Meaning: "the machine's power devices would fail together with it, so nothing could verify that it is off", Remedy: "add its switched outlets to the power file" + orUseFence + "; otherwise such a failure would wait until a person confirms that the machine is off"},
-	{Reason: "PowerUnchecked", Effect: Permits, Meaning: "no power device of the node has answered yet, so the pod does not count as protected", Remedy: "ask again when the leader has checked the devices"},
-	{Reason: FenceUnproven, Effect: Permits, Meaning: "the fence of a volume's StorageClass has not passed a test, so the pod does not count as protected", Remedy: "run kubectl ha-sidecar fence test for the class"},
-	{Reason: PowerUnproven, Effect: Permits, Meaning: "the machine would be switched off by a device that has not passed a power test, so the pod does not count as protected", Remedy: "test the entry with the command that kubectl ha-sidecar status gives"},
+	{Reason: FenceUnproven, Effect: Permits, Meaning: "the fence of a volume's StorageClass has not passed a test, or may miss an address of the node, so the pod does not count as protected", Remedy: "run kubectl ha-sidecar fence test for the class"},
+	{Reason: PowerUnproven, Effect: Permits, Meaning: "the machine would be switched off by a device that has not passed a power test, or has not answered yet, so the pod does not count as protected", Remedy: "test the entry with the command that kubectl ha-sidecar status gives"},
 	{Reason: MayNotStop, Effect: Refuses, Meaning: "the pod may stay: a process that writes to Ceph cannot be killed while the path is lost, and no network fence could free this pod", Remedy: "set up the network fence for all Ceph volumes of the node, in one installation of ha-sidecar; see docs/setup/ceph.md"},
 	{Reason: FencedIfAllFail, Effect: Permits, Meaning: "a process that writes to Ceph cannot be killed while the path is lost, so the network fence follows the eviction; the pod may stay unless all Ceph volumes of its node are found to fail, and all their pods can be evicted"},
 	{
@@ -192,93 +182,63 @@ var rows = slices.Concat(waits, []Row{
 		Remedy:     "if you need the data, set the PersistentVolume's reclaim policy to Retain, and repair the pod's node; if not, delete the claim and the pod",
 		Prevention: "if you need the data, set the PersistentVolume's reclaim policy to Retain, and copy the data to a new claim",
 	},
-	{Reason: MountsNowhere, Effect: Refuses, Meaning: "the volume has failed to mount on two nodes, so no further node is tried", Remedy: "read the pod's events, and check the volume's filesystem, its mount options and the storage system"},
 	{
 		Reason: MountNotMoved, Effect: Refuses,
-		Meaning:    "the pod cannot mount, but it shares a volume with a pod that has started on its node, it tolerates the hold, or two attempts have not moved it",
+		Meaning:    "the pod cannot mount, but it has failed to on two nodes, it shares a volume with a pod that has started on its node, it tolerates the hold, or two attempts have not moved it",
 		Remedy:     "read the pod's events; if its node is at fault, drain the node",
 		Prevention: "read the pod's events",
 	},
 	{
 		Reason: CannotStop, Effect: Refuses, EndsIfOff: true, Action: Reboot,
-		Meaning:    "the pod has not stopped in time, and no fence is available on a Ready node",
+		Meaning:    "the pod has not stopped in time on a Ready node, and it cannot be fenced",
 		Remedy:     rebootNode + "; or, " + fenceVolume,
 		Prevention: "check why the pod does not stop; " + fenceVolume,
 	},
-	{Reason: "StopStuck", Effect: Permits, Meaning: "the pod has not stopped in time, so it is fenced"},
 	{
 		Reason: UnsafeVolume, Effect: Refuses, EndsIfOff: true,
 		Meaning:    "the pod can write to volumes that cannot be fenced",
 		Remedy:     "mount them read-only, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true",
 		Prevention: "mount them read-only, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two writers do no harm",
 	},
-	{Reason: "UnsafeVolumesAllowed", Effect: Permits, Meaning: "the pod is annotated to move despite volumes that cannot be fenced"},
 	{Reason: NoUser, Effect: Reports, EndsIfOff: true, Meaning: "the volume's pods are gone, and no fence is available", Remedy: "repair the node, so that it unmounts the volume"},
 	{Reason: NotDetached, Effect: Reports, EndsIfOff: true, Action: Reboot, Meaning: "the volume's pods are gone, but the node has not unmounted it", Remedy: rebootNode + "; or, " + fenceVolume},
 
 	// What a move depends on.
-	{Reason: WebhookOnOneNode, Effect: Refuses, Meaning: "an admission webhook that the move needs fails closed, and runs only on the pod's node", Remedy: "run two replicas of the webhook on different nodes, or set its failurePolicy to Ignore"},
-	{Reason: WebhookDown, Effect: Refuses, Meaning: "an admission webhook that the move needs fails closed, and has no ready pod", Remedy: "start a pod of the webhook on a working node, or set its failurePolicy to Ignore"},
 	{Reason: DetachNeedsHost, Effect: Refuses, Meaning: "the platform detaches no disk from a VM whose host has lost power", Remedy: "turn on the hypervisor's own HA"},
 	{
-		Reason: AttacherOnOneNode, Effect: Refuses, EndsIfOff: true,
-		Meaning:    "the driver's attacher runs only on the pod's node",
-		Remedy:     "start the driver's controller on a working node",
-		Prevention: "run two replicas of the driver's controller on different nodes, with leader election",
+		Reason: DependencyOnOneNode, Effect: Refuses, EndsIfOff: true,
+		Meaning:    "something that the move needs runs only on the pod's node: the driver's attacher, an admission webhook, the pod's operator, csi-addons, ha-sidecar or the control plane",
+		Remedy:     "start it on a working node",
+		Prevention: "run it on several nodes; kubectl ha-sidecar status says which it is",
 	},
-	{Reason: AttacherDown, Effect: Refuses, Meaning: "the driver's attacher has no ready pod", Remedy: "start the driver's controller on a working node"},
-	{Reason: AttacherLeaseLong, Effect: Permits, Meaning: "the attacher leads from the pod's node, and its standby would wait for more than a minute", Remedy: "shorten the lease to about 15s, and its renew deadline with it, in the driver's chart or operator; for ha-sidecar, set leaderElection.leaseDuration in the chart; with Rook 1.18 or 1.19, accept the long lease"},
-	{Reason: OperatorOnOneNode, Effect: Refuses, Meaning: "only an operator recreates the pod, and that operator seems to run only on the pod's node", Remedy: "run two replicas of the operator on different nodes"},
-	{Reason: AddonsDown, Effect: Refuses, Meaning: "the network fence needs the controller and the sidecar of csi-addons, and one of them does not run", Remedy: "install kubernetes-csi-addons, and enable its sidecar in the driver: with Rook 1.20 or later, set deployCsiAddons in the Driver; with Rook 1.18 or 1.19, set CSI_ENABLE_CSIADDONS in the ConfigMap rook-ceph-operator-config, and never patch a Driver"},
-	{Reason: AddonsOnOneNode, Effect: Refuses, Meaning: "the controller or the sidecar of csi-addons runs only on the pod's node", Remedy: "run two replicas on different nodes"},
-	{Reason: AddonsLeaseLong, Effect: Permits, Meaning: "csi-addons leads from the pod's node, and its standby would wait for more than a minute", Remedy: "shorten the lease to about 15s, and its renew deadline with it: with Rook 1.20 or later, set leaderElection in the Driver; with Rook 1.18 or 1.19, accept the long lease, because Rook undoes any patch of a Driver"},
-	{Reason: OneReplica, Effect: Refuses, Meaning: "ha-sidecar runs only on the pod's node", Remedy: addReplica},
-	{Reason: ControlPlaneLost, Effect: Refuses, Meaning: "etcd or the API server would stop together with the pod's node", Remedy: "keep three working control-plane nodes, or keep stateful pods off this one"},
+	{Reason: DependencyDown, Effect: Refuses, Meaning: "something that the move needs has no ready pod: the driver's attacher, an admission webhook or csi-addons", Remedy: "start it on a working node; kubectl ha-sidecar status says which it is"},
+	{Reason: DependencyLeaseLong, Effect: Permits, Meaning: "the driver's attacher or csi-addons leads from the pod's node, and its standby would wait for more than a minute", Remedy: "shorten its lease to about 15s, and its renew deadline with it"},
 	{Reason: MissingPermission, Effect: Refuses, Meaning: "ha-sidecar lacks a right that the move needs", Remedy: "upgrade the chart, or copy the roles from deploy/kubernetes"},
 
 	// Objects that are missing or disagree.
-	{Reason: "CSIDriverMissing", Effect: Refuses, Meaning: "there is no CSIDriver object, so it is not known whether volumes are attached or a pause is set", Remedy: "create it"},
-	{Reason: "ClaimMismatch", Effect: Refuses, Meaning: "a PersistentVolume and its claim do not refer to each other", Remedy: "bind them again"},
-	{Reason: "AmbiguousHandle", Effect: Refuses, Meaning: "several PersistentVolumes share one handle, so a fence cannot distinguish them", Remedy: "keep one of them"},
-
-	// The limits.
-	{Reason: "AlreadyGranted", Effect: Permits, Meaning: "the move has passed the limits before"},
+	{Reason: InconsistentObjects, Effect: Refuses, Meaning: "the objects do not show which pods and attachments the move would affect", Remedy: "correct the objects that the message names"},
 
 	// A move that is under way.
 	{
 		Reason: DisruptionBudget, Effect: Refuses, Action: DeletePod,
-		Meaning:    "a disruption budget does not allow the eviction",
+		Meaning:    "a disruption budget does not allow the eviction, or several select the pod",
 		Remedy:     deletePod,
 		Prevention: "set --override-pdb (failover.overridePDB in the chart); or, unless an operator owns it, relax the budget or give it unhealthyPodEvictionPolicy: AlwaysAllow",
 	},
 	{
-		Reason: SeveralBudgets, Effect: Refuses, Action: DeletePod,
-		Meaning:    "more than one disruption budget selects the pod, which eviction does not support",
-		Remedy:     deletePod,
-		Prevention: "keep one of them, or set --override-pdb (failover.overridePDB in the chart)",
-	},
-	{
-		Reason: "EvictionWebhook", Effect: Refuses, Action: DeletePod,
+		Reason: EvictionWebhook, Effect: Refuses, Action: DeletePod,
 		Meaning:    "an admission webhook or policy denies the eviction",
 		Remedy:     deletePod,
 		Prevention: "let its operator move the pod, or set --override-pdb and --override-eviction-webhooks (failover.overridePDB and failover.overrideEvictionWebhooks in the chart)",
 	},
 	{
-		Reason: "EvictionForbidden", Effect: Refuses, Action: DeletePod,
+		Reason: EvictionForbidden, Effect: Refuses, Action: DeletePod,
 		Meaning:    "the eviction is forbidden",
 		Remedy:     deletePod,
 		Prevention: "grant ha-sidecar create on pods/eviction",
 	},
-	{Reason: NotStopped, Effect: Refuses, EndsIfOff: true, Action: Reboot, Meaning: "the pod was evicted and did not stop in time, and it cannot be fenced", Remedy: "check the kubelet of its node; " + rebootNode},
 	{Reason: Finalizers, Effect: Refuses, Meaning: "the pod's finalizers block its deletion", Remedy: "check the controllers that own them"},
-	{Reason: "NotUsingVolume", Effect: Refuses, Meaning: "the pod does not use a volume that is to be moved", Remedy: "if the pod is down, read its events"},
-	{Reason: "PodReplaced", Effect: Refuses, Meaning: "the pod replaced the one whose volume failed, and is moved only if the failure is reported again", Remedy: "if the pod is down, read its events"},
-	{Reason: "SeveralAttachments", Effect: Refuses, Meaning: "the volume is attached to several nodes, and the signal does not say which one fails", Remedy: "name the node in the signal"},
 	{Reason: ProofLost, Effect: Refuses, EndsIfOff: true, Meaning: "a VolumeAttachment vanished during the fence, which does not prove that the node has lost the volume", Remedy: "if the node responds, delete the pod"},
-	{Reason: "NotKeptOff", Effect: Refuses, Meaning: "a pod on the fenced node still wants the volume, and only the old VolumeAttachment keeps it from being attached there", Remedy: "install the chart's policy keep-off, or remove that pod"},
-	{Reason: "UnreadableRecord", Effect: Refuses, Meaning: "the fence record cannot be read or belongs to another attachment", Remedy: "remove the annotation once you know that the node does not use the volume"},
-
-	// The hold.
-	{Reason: UnreadableHold, Effect: Refuses, Meaning: "the annotation that holds the node cannot be read", Remedy: "annotate the node ha-sidecar.io/unfence once it has no old mounts"},
-	{Reason: "HoldLost", Effect: Refuses, Meaning: "the taint or the annotation that holds the node keeps being removed", Remedy: "find the controller or webhook that removes it"},
+	{Reason: NotKeptOff, Effect: Refuses, Meaning: "a pod on the fenced node still wants the volume, and only the old VolumeAttachment keeps it from being attached there", Remedy: "install the chart's policy keep-off, or remove that pod"},
+	{Reason: UnreadableRecord, Effect: Refuses, Meaning: "the record of a fence or a hold cannot be read, or belongs to another object", Remedy: "remove the annotation once you know that the node does not use the volume"},
 })

@@ -33,7 +33,7 @@ func (r Reader) Covers(pod, owner *v1.Pod, isWatched func(*v1.PersistentVolume) 
 
 // CheckScope applies the opt-out and the opt-in. The pod, its claims and its StatefulSet override its namespace, and
 // among them an opt-out wins. owner is the pod with which it is fenced as one, or nil.
-func (r Reader) CheckScope(pod, owner *v1.Pod) Objection {
+func (r Reader) CheckScope(pod, owner *v1.Pod) Finding {
 	subject := "pod " + PodName(pod)
 	scopes := []scope{scopeOf("the pod", pod)}
 	for _, claim := range r.ClaimsOf(pod) {
@@ -56,13 +56,13 @@ func (r Reader) CheckScope(pod, owner *v1.Pod) Objection {
 
 	// Without its Namespace it is not known whether the pod has opted out.
 	if r.Namespace(pod.Namespace) == nil {
-		return Objection{NamespaceMissing, "there is no Namespace " + pod.Namespace + ", which may opt out"}
+		return Finding{Reason: ObjectMissing, Detail: "there is no Namespace " + pod.Namespace + ", which may opt out", Remedy: "if this lasts, check that ha-sidecar may watch namespaces"}
 	}
 	return r.checkDefaultScope(subject, pod.Namespace)
 }
 
 // CheckVolumeScope is CheckScope for a volume that has a claimRef, and no pod.
-func (r Reader) CheckVolumeScope(pv *v1.PersistentVolume) Objection {
+func (r Reader) CheckVolumeScope(pv *v1.PersistentVolume) Finding {
 	subject := "PersistentVolume " + pv.Name
 	ref := pv.Spec.ClaimRef
 	if claim := r.Claim(types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name}); claim != nil {
@@ -75,7 +75,7 @@ func (r Reader) CheckVolumeScope(pv *v1.PersistentVolume) Objection {
 }
 
 // checkDefaultScope applies the namespace's setting, and then --failover-scope, to an object that has no setting of its own.
-func (r Reader) checkDefaultScope(subject, namespace string) Objection {
+func (r Reader) checkDefaultScope(subject, namespace string) Finding {
 	if ns := r.Namespace(namespace); ns != nil {
 		if objection, stated := checkScopes(subject, scopeOf("the namespace", ns)); stated {
 			return objection
@@ -83,23 +83,23 @@ func (r Reader) checkDefaultScope(subject, namespace string) Objection {
 	}
 
 	if r.OptIn {
-		return Objection{NotOptedIn, subject + " has not opted in (--failover-scope=opt-in)"}
+		return Finding{Reason: NotOptedIn, Detail: subject + " has not opted in (--failover-scope=opt-in)"}
 	}
-	return Objection{}
+	return Finding{}
 }
 
 // CheckOwnScope objects to a pod that has itself opted out. It ignores the namespace and the claims.
-func CheckOwnScope(pod *v1.Pod) Objection {
+func CheckOwnScope(pod *v1.Pod) Finding {
 	objection, _ := checkScopes("pod "+PodName(pod), scopeOf("the pod", pod))
 	return objection
 }
 
 // CheckScopeToReplace is CheckScope for a pod without data. Replacing it only helps other pods, so an opt-out of its
 // namespace holds even if the pod has opted in.
-func CheckScopeToReplace(pod *v1.Pod, namespace *v1.Namespace, optIn bool) Objection {
+func CheckScopeToReplace(pod *v1.Pod, namespace *v1.Namespace, optIn bool) Finding {
 	objection, stated := checkScopes("pod "+PodName(pod), scopeOf("the pod", pod), scopeOf("the namespace", namespace))
 	if !stated && optIn {
-		return Objection{Reason: NotOptedIn}
+		return Finding{Reason: NotOptedIn}
 	}
 	return objection
 }
@@ -113,17 +113,18 @@ func scopeOf(name string, obj metav1.Object) scope {
 }
 
 // checkScopes objects if any of the scopes opts out, or has an unknown value. stated is false if none has a value.
-func checkScopes(subject string, scopes ...scope) (objection Objection, stated bool) {
+func checkScopes(subject string, scopes ...scope) (objection Finding, stated bool) {
 	for _, s := range scopes {
 		switch s.value {
 		case "":
+			continue
 		case scopeEnabled:
 			stated = true
 		case scopeDisabled:
-			return Objection{OptedOut, fmt.Sprintf("%s is opted out by %s=%s on %s", subject, volume.ScopeKey, s.value, s.object)}, true
+			return Finding{Reason: OptedOut, Detail: fmt.Sprintf("%s is opted out by %s=%s on %s", subject, volume.ScopeKey, s.value, s.object)}, true
 		default:
-			return Objection{ScopeInvalid, fmt.Sprintf("%s has %s=%s on %s", subject, volume.ScopeKey, text.Quote(s.value), s.object)}, true
+			return Finding{Reason: ScopeInvalid, Detail: fmt.Sprintf("%s has %s=%s on %s", subject, volume.ScopeKey, text.Quote(s.value), s.object)}, true
 		}
 	}
-	return Objection{}, stated
+	return Finding{}, stated
 }

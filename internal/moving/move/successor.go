@@ -54,3 +54,8 @@ func PassesProbes(pod *v1.Pod) bool {
 func ReadyChangedAt(pod *v1.Pod) time.Time {
 	return kube.ConditionOf(pod, v1.PodReady).LastTransitionTime.Time
 }
+
+// WaitsOnNode reports whether a pod has a node and has yet to start.
+func WaitsOnNode(pod *v1.Pod) bool {
+	return pod.Spec.NodeName != "" && pod.Status.Phase == v1.PodPending && pod.DeletionTimestamp == nil
+}

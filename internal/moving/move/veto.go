@@ -129,7 +129,7 @@ func (r Reader) vetoForTerminatingVolume(pod *v1.Pod) (veto Veto) {
 			continue
 		}
 
-		veto.Finding = Finding{Reason: objection.Reason, Detail: objection.Detail}
+		veto.Finding = objection
 
 		// A PersistentVolume that cannot be read may have any policy.
 		pv := r.VolumeOf(claim)
@@ -144,24 +144,24 @@ func (r Reader) vetoForTerminatingVolume(pod *v1.Pod) (veto Veto) {
 
 // CheckTerminatingVolumes objects to a pod that is the last one ever to get its volume. It works again if its node
 // returns, whereas its successor would be down for good.
-func (r Reader) CheckTerminatingVolumes(pod *v1.Pod) (objection Objection) {
+func (r Reader) CheckTerminatingVolumes(pod *v1.Pod) (objection Finding) {
 	for _, claim := range r.ClaimsOf(pod) {
 		objection = cmp.Or(objection, r.checkTerminating(pod, claim))
 	}
 	return objection
 }
 
-func (r Reader) checkTerminating(pod *v1.Pod, claim *v1.PersistentVolumeClaim) Objection {
+func (r Reader) checkTerminating(pod *v1.Pod, claim *v1.PersistentVolumeClaim) Finding {
 	pv := r.VolumeOf(claim)
 	source := kube.CSISource(pv)
 
 	switch {
 	case pod.DeletionTimestamp != nil:
-		return Objection{}
+		return Finding{}
 	case claim.DeletionTimestamp != nil:
-		return Objection{VolumeTerminating, fmt.Sprintf("claim %s/%s is being deleted, and would go with pod %s", claim.Namespace, claim.Name, PodName(pod))}
+		return Finding{Reason: VolumeTerminating, Detail: fmt.Sprintf("claim %s/%s is being deleted, and would go with pod %s", claim.Namespace, claim.Name, PodName(pod))}
 	case source != nil && pv.DeletionTimestamp != nil && kube.AttachRequired(r.Driver(source.Driver)):
-		return Objection{VolumeTerminating, fmt.Sprintf("PersistentVolume %s of pod %s is being deleted, so no attacher would attach it again", pv.Name, PodName(pod))}
+		return Finding{Reason: VolumeTerminating, Detail: fmt.Sprintf("PersistentVolume %s of pod %s is being deleted, so no attacher would attach it again", pv.Name, PodName(pod))}
 	}
-	return Objection{}
+	return Finding{}
 }

@@ -46,9 +46,6 @@ var waits = []Row{
 		Remedy:     "read the pod's events; if its node is at fault, drain the node",
 		Prevention: "read the pod's events",
 	},
-	{Reason: Unmounting, Effect: Delays, Deadline: Deadline{After: 6 * time.Minute, Then: "the volume counts as failed on the node"}, Meaning: "the grace period of the volume's pods is over, and a successor waits for their Ready node to release it"},
-	{Reason: NotReadyStopping, Effect: Delays, Deadline: Deadline{After: 2 * time.Minute, Then: "the volume counts as failed on the node"}, Meaning: "the grace period of the volume's pods is over, and their node renews its Lease but is not Ready"},
-	{Reason: "MaybeEverywhere", Effect: Delays, Deadline: problemAfter(2 * time.Minute), Meaning: "the volume may be inaccessible from every node, which is not confirmed yet", Remedy: "if this lasts, check the storage system"},
 
 	// The operator's settings.
 	{Reason: AwaitingReconnect, Effect: Delays, Deadline: endsAfter("--reconnect-timeout", "the node counts as failed, unless it has reconnected"), Meaning: "the node does not report to the API server, but its machine runs, so its pods probably still work", Remedy: "check the node's kubelet, and its connection to the API server"},
@@ -68,14 +65,10 @@ var waits = []Row{
 	},
 	{Reason: SidecarFirst, Effect: Delays, Deadline: endsAfter("the timeout of that fence", "the machine is switched off"), EndsIfOff: true, Meaning: "the ha-sidecar beside the driver may fence the volume, which spares the machine"},
 	{Reason: BeingStopped, Effect: Delays, Deadline: endsAfter("its grace period and 30s", "the pod counts as stuck, and is fenced"), Meaning: "the kubelet is stopping the pod"},
-	{Reason: "Detaching", Effect: Delays, Deadline: endsAfter("30s, or 6m if the failure is not confirmed", "the volume is fenced"), Meaning: "the volume's pods are gone, and Kubernetes still has time to detach it"},
+	{Reason: Detaching, Effect: Delays, Deadline: endsAfter("30s, or 6m if the failure is not confirmed", "the volume is fenced"), Meaning: "the volume's pods are gone, and Kubernetes still has time to detach it"},
 
 	// Objects that are missing or disagree.
-	{Reason: CachesNotSynced, Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the caches are not filled yet", Remedy: "if this lasts, look for denied requests in the log of ha-sidecar"},
-	{Reason: "NodeMissing", Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the Node was deleted and is not known to have been down, so Kubernetes removes its pods", Remedy: "once its machine is off, delete the VolumeAttachments that name the node"},
-	{Reason: "PersistentVolumeMissing", Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "no PersistentVolume has the volume's handle", Remedy: "if this lasts, restore the PersistentVolume"},
-	{Reason: "ClaimMissing", Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "a claim or its PersistentVolume does not exist", Remedy: "if this lasts, restore the missing object"},
-	{Reason: NamespaceMissing, Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the pod's Namespace, which may opt out, is not known yet", Remedy: "if this lasts, check that ha-sidecar may watch namespaces"},
+	{Reason: ObjectMissing, Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the Node, a PersistentVolume, a claim or the pod's Namespace does not exist", Remedy: "if this lasts, restore the missing object"},
 	{Reason: AttachmentMissing, Effect: Delays, Deadline: problemAfter(time.Minute), EndsIfOff: true, Meaning: "a volume of the pod has no VolumeAttachment on the node yet", Remedy: "if this lasts, check kube-controller-manager"},
 
 	// The limits.
@@ -99,9 +92,7 @@ var waits = []Row{
 		Remedy:     "wait until one of these holds is released; or, to move this pod off a node that responds, cordon its node and delete the pod",
 		Prevention: "the pod is moved when one of these holds is released",
 	},
-	{Reason: "NodesHeld", Effect: Delays, Deadline: problemAfter(time.Minute), EventAtOnce: true, Meaning: "the nodes that could run the pod are held", Remedy: "the pod is moved when one of these holds is released"},
-	{Reason: "LastNodeForPod", Effect: Delays, Deadline: problemAfter(time.Minute), EventAtOnce: true, Meaning: "the move would hold the last node that another pod can use", Remedy: "uncordon or repair another node for that pod"},
-	{Reason: "NodeOverdue", Effect: Delays, Deadline: problemAfter(time.Minute), EventAtOnce: true, Meaning: "the pod could be scheduled to a node that no longer renews its Lease", Remedy: "if this lasts, cordon that node"},
+	{Reason: NoFreeNode, Effect: Delays, Deadline: problemAfter(time.Minute), EventAtOnce: true, Meaning: "the nodes that could run the pod are held or no longer renew their Leases, or the move would hold the last node of another pod", Remedy: "the pod is moved when one of these holds is released"},
 	{Reason: RateLimited, Effect: Delays, Deadline: endsAfter("1m", "the move begins"), EndsIfOff: true, Meaning: "too many pods were moved within a minute (--moves-per-minute)"},
 	{Reason: WorkloadBackoff, Effect: Delays, Deadline: endsAfter("--workload-backoff-max at most", "the move begins"), EndsIfOff: true, EventAtOnce: true, Meaning: "the workload was moved several times in a row", Remedy: "check the storage system, since these moves have not helped"},
 
@@ -119,16 +110,10 @@ var waits = []Row{
 	{Reason: CannotStart, Effect: Delays, Deadline: Deadline{After: 5 * time.Minute, SetBy: "5m, or 3m for a start that follows no failure"}, Meaning: "the pod waits for a mount, its sandbox, its image or a container", Remedy: "read the pod's events, and check the kubelet and the container runtime of its node; a check of the filesystem or a change of ownership (fsGroup) can take long, so let that finish"},
 	{Reason: NodeFlaps, Effect: Delays, Deadline: problemAfter(3 * time.Minute), Action: Reboot, Meaning: "the node keeps failing and coming back, so its failure is never confirmed", Remedy: "check the kubelet and the container runtime of the node; if they do not recover, drain and reboot the node"},
 	{Reason: StepStarting, Effect: Delays, Deadline: problemAfter(5 * time.Minute), Meaning: "the successor is not Ready yet", Remedy: "check the events and the log of the pod"},
-	{Reason: NoProgress, Effect: Delays, Deadline: Deadline{After: 10 * time.Second, Then: "the node's pods without data are replaced"}, Meaning: "the failover may need a pod that was on the failed node, such as DNS, a webhook or an attacher"},
-	{Reason: InProgress, Effect: Delays, Deadline: problemAfter(time.Minute), EndsIfOff: true, Meaning: "the fence of the volume is under way", Remedy: "if this lasts, see the events of its VolumeAttachment"},
 	{Reason: OverridePending, Effect: Delays, Deadline: Deadline{After: 30 * time.Second, SetBy: "--evict-deadline", Then: "the pod is deleted gracefully"}, Meaning: "the eviction is denied, and ha-sidecar may override that", Remedy: "if this lasts, check what denies the pod's deletion"},
-	{Reason: "Throttled", Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the API server throttles evictions", Remedy: "if this lasts, check the load of the API server"},
-	{Reason: "EvictionFailed", Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the eviction failed", Remedy: "if this lasts, check the API server and its admission webhooks"},
-	{Reason: "ClosureChanged", Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the pod uses the volume on this node and was not known when the move was decided, so a new decision is awaited", Remedy: "if this lasts, see the events of the pod"},
+	{Reason: EvictionFailed, Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the eviction has failed, or the API server throttles it", Remedy: "if this lasts, check the API server, its load and its admission webhooks"},
+	{Reason: ClosureChanged, Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the pod uses the volume on this node and was not known when the move was decided, so a new decision is awaited", Remedy: "if this lasts, see the events of the pod"},
 	{Reason: PeerFence, Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the ha-sidecar of another driver has yet to fence a volume of the pod", Remedy: "if this lasts, check that ha-sidecar, and see its events on the pod"},
-	{Reason: "AttachmentUnknown", Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "a VolumeAttachment of the move was not found yet", Remedy: "if this lasts, check kube-controller-manager"},
-	{Reason: "StillAttached", Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the pod's volume is still being taken off another node", Remedy: "if this lasts, check the attacher and the log of the driver"},
-	{Reason: "NodeStatusForbidden", Effect: Delays, Deadline: problemAfter(2 * time.Minute), Meaning: "ha-sidecar may not remove fenced volumes from the Node's status.volumesInUse, so they are attached elsewhere up to a minute later", Remedy: "grant it patch on nodes/status"},
 
 	// The power fence. A reason that begins with Machine keeps a fenced machine from coming back.
 	{Reason: PowerOffDelayed, Effect: Delays, Deadline: endsAfter("delay in the power file, or 5m for a machine that has just started or has announced a shutdown", "the machine is switched off"), EndsIfOff: true, AwaitsReturn: true, Meaning: "the node has time to respond again"},
@@ -139,13 +124,13 @@ var waits = []Row{
 		Remedy:     "uncordon the node to have it switched off",
 		Prevention: "uncordon the node once its maintenance is over",
 	},
-	{Reason: "PowerOffUncertain", Effect: Delays, Deadline: endsAfter("the device's timeout and 1m", "the machine is switched on"), Meaning: "a failed call, or one of an earlier leader, may still switch the machine off"},
-	{Reason: "KeptOff", Effect: Delays, Deadline: problemAfter(7 * 24 * time.Hour), Meaning: "the machine stays off for powerOn: false, a cordon, a pause or a user's taint", Remedy: "start the machine when it is repaired, or delete its Node"},
-	{Reason: "MachineEmptying", Effect: Delays, Deadline: problemAfter(5 * time.Minute), Meaning: "the machine stays off until its pods have left; ha-sidecar deletes those that Kubernetes leaves", Remedy: "check the events of these pods, and what denies their deletion"},
-	{Reason: "MachineNotStarted", Effect: Delays, Deadline: problemAfter(5 * time.Minute), Meaning: "the machine is not switched on yet", Remedy: "start the machine yourself; if ha-sidecar has failed to, repair its power device"},
-	{Reason: "MachineBooting", Effect: Delays, Deadline: problemAfter(10 * time.Minute), Meaning: "the machine was switched on and has not reported a new boot; it is switched on again whenever it reads off", Remedy: "check the machine's console; cordon the node while you repair it"},
-	{Reason: "MachineUnidentified", Effect: Delays, Deadline: problemAfter(2 * time.Minute), Meaning: "a node that was switched off renews its Lease without reporting its boot ID, which suspends all power fencing", Remedy: "check the kubelet's log, the webhooks on Nodes, and whether the device has switched another machine off"},
-	{Reason: "MachineNotReleased", Effect: Delays, Deadline: problemAfter(5 * time.Minute), Meaning: "the record and the taint of the power fence are not removed yet", Remedy: "check what denies ha-sidecar's changes to the Node"},
+	{Reason: PowerOffUncertain, Effect: Delays, Deadline: endsAfter("the device's timeout and 1m", "the machine is switched on"), Meaning: "a failed call, or one of an earlier leader, may still switch the machine off"},
+	{Reason: KeptOff, Effect: Delays, Deadline: problemAfter(7 * 24 * time.Hour), Meaning: "the machine stays off for powerOn: false, a cordon, a pause or a user's taint", Remedy: "start the machine when it is repaired, or delete its Node"},
+	{Reason: MachineEmptying, Effect: Delays, Deadline: problemAfter(5 * time.Minute), Meaning: "the machine stays off until its pods have left; ha-sidecar deletes those that Kubernetes leaves", Remedy: "check the events of these pods, and what denies their deletion"},
+	{Reason: MachineNotStarted, Effect: Delays, Deadline: problemAfter(5 * time.Minute), Meaning: "the machine is not switched on yet", Remedy: "start the machine yourself; if ha-sidecar has failed to, repair its power device"},
+	{Reason: MachineBooting, Effect: Delays, Deadline: problemAfter(10 * time.Minute), Meaning: "the machine was switched on and has not reported a new boot; it is switched on again whenever it reads off", Remedy: "check the machine's console; cordon the node while you repair it"},
+	{Reason: MachineUnidentified, Effect: Delays, Deadline: problemAfter(2 * time.Minute), Meaning: "a node that was switched off renews its Lease without reporting its boot ID, which suspends all power fencing", Remedy: "check the kubelet's log, the webhooks on Nodes, and whether the device has switched another machine off"},
+	{Reason: MachineNotReleased, Effect: Delays, Deadline: problemAfter(5 * time.Minute), Meaning: "the record and the taint of the power fence are not removed yet", Remedy: "check what denies ha-sidecar's changes to the Node"},
 
 	// The detach fence.
 	{Reason: DetachPending, Effect: Delays, Deadline: problemAfter(time.Minute), Meaning: "the driver's attacher has not detached the volume", Remedy: "read the log of the driver's attacher (usually the container csi-attacher of its controller), and restart it if it hangs; the pod can start nowhere else until the volume is detached"},
@@ -159,6 +144,5 @@ var waits = []Row{
 	{Reason: HeldUntilRecovery, Effect: Delays, Deadline: Deadline{After: 15 * time.Minute, SetBy: "--suspect-for"}, Meaning: "volumes have failed there", Remedy: "the hold ends by itself, usually after --suspect-for (10 minutes by default); if it lasts, check the node's path to the storage"},
 	{Reason: HeldForAddress, Effect: Delays, Deadline: problemAfter(10 * time.Minute), Meaning: "the storage may refuse one of its addresses", Remedy: "the hold ends by itself when that fence is lifted"},
 	{Reason: DeletedNodeFenced, Effect: Delays, Deadline: problemAfter(10 * time.Minute), Meaning: "the storage still refuses the addresses of a deleted Node", Remedy: "once its machine is off, annotate the ConfigMap of the fences ha-sidecar.io/machine-off=NODE"},
-	{Reason: "UnfenceWaits", Effect: Delays, Deadline: problemAfter(5 * time.Minute), Meaning: "volumes are still being moved off this node, and the annotation ha-sidecar.io/unfence is applied when that is over", Remedy: "if this lasts, see the events of the node"},
-	{Reason: "UnfenceFailed", Effect: Delays, Deadline: problemAfter(5 * time.Minute), Meaning: "the storage has not given the node its access back", Remedy: "check the driver's log; with a network fence, also that csi-addons runs, and that the storage's user may lift a fence"},
+	{Reason: UnfenceFailed, Effect: Delays, Deadline: problemAfter(5 * time.Minute), Meaning: "the storage has not given the node its access back", Remedy: "check the driver's log; with a network fence, also that csi-addons runs, and that the storage's user may lift a fence"},
 }

@@ -5,8 +5,9 @@
 //
 //  1. A Reader collects the facts about the pod: its owner, its opt-outs and its volumes (objects.go, pod.go, scope.go,
 //     shareddisk.go).
-//  2. Choose takes those and the state of the node, and returns a Way or an Objection (way.go). internal/controller/failover calls it
-//     with cached objects, and pkg/hacontroller again with live ones. NextFence says which fence is due (escalation.go).
+//  2. Choose takes those and the state of the node, and returns a Way, or the Finding by which the pod stays (way.go).
+//     The planner calls it with cached objects, and pkg/hacontroller again with live ones. NextFence says which fence is
+//     due (escalation.go).
 //  3. Each Reason has a Row, from which events and status get its meaning, its deadline and its remedy (row.go,
 //     finding.go, wayout.go).
 package move
@@ -67,7 +68,7 @@ func (n Node) CanFence() bool {
 // does not have that risk.
 type Pod struct {
 	// Objection holds against every way: the pod has opted out, or no controller recreates it elsewhere.
-	Objection Objection
+	Objection Finding
 	// Loss describes what the pod's deletion would destroy, although it works again if the failure ends.
 	Loss string
 	// Stuck is true if the pod was asked to stop, and has not.
@@ -83,20 +84,13 @@ type Pod struct {
 	// Unfenced describes what the pod can write that the fence does not cover.
 	Unfenced string
 	// CutsOff is the veto of another pod that the fence would hit.
-	CutsOff Objection
+	CutsOff Finding
 	// LosesWrites describes acknowledged writes, of any pod of the node, that the fence would lose.
 	LosesWrites string
 }
 
-// Objection is why a pod stays.
-type Objection struct {
-	Reason Reason
-	// Detail names the objects concerned. If it is empty, the reason's meaning is the whole message.
-	Detail string
-}
-
 // Choose returns the way in which a pod may leave a node, or why it stays.
-func Choose(node Node, pod Pod) (Way, Objection) {
+func Choose(node Node, pod Pod) (Way, Finding) {
 	asked := node.Responds && !pod.Stuck
 
 	switch {
@@ -104,36 +98,36 @@ func Choose(node Node, pod Pod) (Way, Objection) {
 		return Stay, pod.Objection
 	case pod.Scatters != "":
 		// Even if the machine is off, the successors could mount the disk on two nodes, which ruins it.
-		return Stay, Objection{SharedDisk, pod.Scatters}
+		return Stay, Finding{Reason: SharedDisk, Detail: pod.Scatters}
 
 	case node.Off:
-		return MachineOff, Objection{}
+		return MachineOff, Finding{}
 	case pod.Loss != "":
-		return Stay, Objection{LeftToKubernetes, pod.Loss}
+		return Stay, Finding{Reason: LeftToKubernetes, Detail: pod.Loss}
 
 	case asked && pod.Unordered != "":
 		// In this case and the next, nothing would make the successor wait until the old node has unmounted the volume.
-		return Stay, Objection{UnorderedMounts, pod.Unordered}
+		return Stay, Finding{Reason: UnorderedMounts, Detail: pod.Unordered}
 	case asked && pod.Overlaps != "":
-		return Stay, Objection{SharedDisk, pod.Overlaps}
+		return Stay, Finding{Reason: SharedDisk, Detail: pod.Overlaps}
 	case asked:
-		return Ask, Objection{}
+		return Ask, Finding{}
 
 	case node.Responds && !node.CanFence():
 		// From here on, the pod cannot be asked to stop. Without a fence it could go on writing beside its successor.
-		return Stay, Objection{Reason: CannotStop}
+		return Stay, Finding{Reason: CannotStop}
 	case node.Unattached && !node.CanFence():
-		return Stay, Objection{Reason: AttachNotRequired}
+		return Stay, Finding{Reason: AttachNotRequired}
 	case !node.CanFence():
-		return Stay, Objection{Reason: NoFence}
+		return Stay, Finding{Reason: NoFence}
 	case pod.Unfenced != "" && node.Fence != volume.ScopeMachine:
 		// A storage fence leaves the pod running, and it could still write to its other volumes.
-		return Stay, Objection{UnsafeVolume, pod.Unfenced}
+		return Stay, Finding{Reason: UnsafeVolume, Detail: pod.Unfenced}
 	case pod.CutsOff.Reason != "":
 		return Stay, pod.CutsOff
 	case pod.LosesWrites != "":
-		return Stay, Objection{FenceLosesWrites, pod.LosesWrites}
+		return Stay, Finding{Reason: FenceLosesWrites, Detail: pod.LosesWrites}
 	default:
-		return BehindFence, Objection{}
+		return BehindFence, Finding{}
 	}
 }

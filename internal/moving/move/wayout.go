@@ -153,9 +153,13 @@ func (s Subject) declareOff() string {
 
 // EventMessage is Message for a controller, which knows too little of the node to advise confirm-off.
 func (f Finding) EventMessage(s Subject) string {
-	switch row := f.Reason.Row(); {
-	case row.Effect != Refuses:
-		// A wait needs no further advice.
+	row := f.Reason.Row()
+	// A wait needs no further advice.
+	if row.Effect != Refuses {
+		return f.Message(s)
+	}
+
+	switch {
 	case row.Action == DeletePod:
 		f.Remedy = f.RemedyFor(s) + "; for the next time, " + row.Prevention
 	case row.EndsIfOff && !IsChosen(f.Reason) && !s.NodeDeleted:

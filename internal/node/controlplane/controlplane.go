@@ -97,10 +97,9 @@ func checkMembers(nodes []*v1.Node, pods map[string]*v1.Pod, isUp func(*v1.Node)
 		switch pod := pods[node.Name]; {
 		case !isUp(node):
 			m.problem = "node " + node.Name + " is not Ready"
-		case len(pods) == 0: // this distribution runs the component outside of pods
-		case pod == nil:
+		case pod == nil && len(pods) > 0: // if no node has a pod, this distribution runs the component outside of pods
 			m.problem = "node " + node.Name + " has no pod of it"
-		case !isReady(pod):
+		case pod != nil && !isReady(pod):
 			m.problem = "pod " + pod.Name + " is not Ready"
 		}
 		members = append(members, m)

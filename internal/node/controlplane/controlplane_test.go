@@ -8,7 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 )
 
 // A node is written as its roles, "down", and its pods: +COMPONENT is Ready, and -COMPONENT is not. The first has failed.
@@ -85,6 +85,6 @@ func cachedStaticPod(component, node string, ready v1.ConditionStatus) *v1.Pod {
 		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: component + "-" + node, Labels: map[string]string{"component": component}},
 		Spec:       v1.PodSpec{NodeName: node}, Status: v1.PodStatus{Conditions: []v1.PodCondition{{Type: v1.PodReady, Status: ready}}},
 	}
-	_, _ = kube.Trim(pod) // it trims in place, and does not fail for a pod
+	_, _ = kubecache.Trim(pod) // it trims in place, and does not fail for a pod
 	return pod
 }

@@ -33,6 +33,7 @@ func (l *Leases) node(name string) *v1.Node {
 	return node
 }
 
+// isKnownOff reports whether a taint says that a node's machine is off, so that it is not expected to answer.
 func (l *Leases) isKnownOff(name string) bool { return Reported(l.node(name)).OffTaint != "" }
 
 // isFiltered reports whether a firewall seems to drop the probes: the node has renewed its Lease since its port stopped
@@ -42,52 +43,65 @@ func (l *Leases) isFiltered(name string) bool {
 	return !missedSince.IsZero() && l.seen[name].at.After(missedSince)
 }
 
-// evaluatePorts classifies the nodes whose ports do not answer. The Leases of a rack that loses power become late one
-// by one, within ten seconds. So once one is late, all such nodes are listed, and the limits see the whole rack.
-//
-// Unless most nodes answer, no node counts as silent. The result silent has the nodes that may fail early, which
-// excludes those behind a firewall. e.Silent has those among them that also get the higher limit.
-func (l *Leases) evaluatePorts(now time.Time) (e volume.NodeEvidence, silent sets.Set[string]) {
-	var unfiltered []string
+// evaluatePorts sorts the nodes whose kubelet ports do not answer by what that shows. It also returns those among them
+// that may count as failed before their Ready conditions are Unknown.
+func (l *Leases) evaluatePorts(now time.Time) (e volume.NodeEvidence, mayFailEarly sets.Set[string]) {
+	// cutOff are the nodes for whose lack of an answer no firewall accounts.
+	var cutOff []string
 	anyLate := false
-	for name, p := range l.ports {
-		if p.answers() {
-			continue
-		}
-
+	for _, name := range l.listUnanswered() {
 		seen := l.seen[name]
 		filtered := l.isFiltered(name)
 		late := seen.isLate(now)
 		anyLate = anyLate || late
+
+		// A node that renews its Lease works, so it is a firewall that drops the probes.
 		if filtered && !late {
-			// A node that renews its Lease works, so it is a firewall that drops the probes.
 			e.Filtered = append(e.Filtered, name)
 			continue
 		}
 
+		// The Leases of a rack that loses power become late one by one, within ten seconds. So a node is listed even if
+		// its own is not late yet, and the limits see the whole rack.
 		e.Unanswered = append(e.Unanswered, name)
 		if seen.readsOff {
 			e.ReadsOff = append(e.ReadsOff, name)
 		}
 		if !filtered {
-			unfiltered = append(unfiltered, name)
+			cutOff = append(cutOff, name)
 		}
 	}
 
+	// While no Lease is late, a port that does not answer shows nothing. A power device that reads off still does.
 	if !anyLate {
-		// While no Lease is late, a port that does not answer shows nothing.
 		e.Unanswered = slices.Clone(e.ReadsOff)
-	} else if l.majorityAnswers(now) {
-		silent = sets.New(unfiltered...)
-		// A port that answered (a refused connection counts) after the Lease was late shows that the kubelet failed first.
-		// That may have a common cause, so the node keeps the ordinary limit even if its machine is stopped later.
-		e.Silent = slices.DeleteFunc(unfiltered, func(name string) bool { return l.seen[name].answered })
+		return e, nil
 	}
 
-	for _, names := range [][]string{e.Unanswered, e.Silent, e.ReadsOff, e.Filtered} {
-		slices.Sort(names)
+	// Unless most nodes answer, it may be this process that is cut off.
+	if !l.majorityAnswers(now) {
+		return e, nil
 	}
-	return e, silent
+
+	// Only a silent node gets the higher limit. A port that has answered after the Lease was late (a refused connection
+	// counts) shows that the kubelet failed first. That may have a common cause, even if the machine is stopped later.
+	for _, name := range cutOff {
+		if !l.seen[name].answered {
+			e.Silent = append(e.Silent, name)
+		}
+	}
+	return e, sets.New(cutOff...)
+}
+
+// listUnanswered returns the nodes whose ports have missed their probes, sorted.
+func (l *Leases) listUnanswered() (names []string) {
+	for name, p := range l.ports {
+		if !p.answers() {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // majorityAnswers reports whether most nodes renew their Leases and answer the probe. If not, it may be this
@@ -143,6 +157,7 @@ func (l *Leases) NoteReadsOff(name string, renewTime time.Time, off bool) {
 func (l *Leases) seemsOff(name string, now time.Time) bool {
 	seen := l.seen[name]
 
+	// A machine that answers is on, whatever a device has read.
 	if l.ports[name].answers() {
 		return false
 	}
@@ -156,7 +171,7 @@ func (l *Leases) seemsOff(name string, now time.Time) bool {
 }
 
 func (l *Leases) isLateAndSilent(name string, now time.Time) bool {
-	return l.seen[name].isLate(now) && l.silent.Has(name)
+	return l.seen[name].isLate(now) && l.mayFailEarly.Has(name)
 }
 
 // earlyEvidence is the reason why a node may count as failed while Kubernetes still reports it as Ready.

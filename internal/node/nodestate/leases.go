@@ -81,8 +81,8 @@ type Leases struct {
 
 	// evidence is what FindOverdue has last concluded from the Leases and the ports.
 	evidence volume.NodeEvidence
-	// silent has the nodes whose kubelet ports do not answer now, except those behind a firewall.
-	silent sets.Set[string]
+	// mayFailEarly has the nodes whose kubelet ports do not answer while most others do, except those behind a firewall.
+	mayFailEarly sets.Set[string]
 	// oldestRenewal is the time since which every node that does not count as failing has renewed its Lease.
 	oldestRenewal time.Time
 	// evidenceStands is true while all nodes renew in time and no probe has ended, so that evidence is still current.
@@ -261,7 +261,7 @@ func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 
 	l.forgetDeleted(now)
 	before := l.evidence
-	l.evidence, l.silent = l.evaluatePorts(now)
+	l.evidence, l.mayFailEarly = l.evaluatePorts(now)
 	l.evidence.Alive = l.findSignsOfLife(now)
 	l.evidence.Machines = l.findMachines(now)
 	l.evidence.Rebooting = l.findRebooting(now)

@@ -92,11 +92,15 @@ func Reported(node *v1.Node) State { return Of(node, LeaseRenewed, trustNothing)
 
 func conditionOf(node *v1.Node) (condition, time.Time) {
 	for i := range node.Status.Conditions {
-		switch c := &node.Status.Conditions[i]; {
-		case c.Type != v1.NodeReady:
-		case c.Status == v1.ConditionTrue:
+		c := &node.Status.Conditions[i]
+		if c.Type != v1.NodeReady {
+			continue
+		}
+
+		switch c.Status {
+		case v1.ConditionTrue:
 			return ready, c.LastTransitionTime.Time
-		case c.Status == v1.ConditionUnknown:
+		case v1.ConditionUnknown:
 			return unknown, c.LastTransitionTime.Time
 		default:
 			return notReady, c.LastTransitionTime.Time

@@ -245,6 +245,7 @@ func (c *Cluster) volumesOf(info *podInfo) map[volumeID]bool {
 	for _, cl := range c.claimsOf(info.pod) {
 		switch {
 		case cl.pv == nil:
+			continue
 		case cl.pv.Spec.CSI != nil && info.isSuccessor && cl.recreated:
 			info.volumes[volumeID{cl.pv.Spec.CSI.Driver, "new for " + cl.key.String()}] = true
 		case cl.pv.Spec.CSI != nil:

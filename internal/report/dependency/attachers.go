@@ -15,7 +15,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -83,7 +82,7 @@ func (c *check) checkAttachers() {
 			if node := ready.onlyNode(); node != "" {
 				c.reportLoneAttacher(driver, name+" has all its ready pods on node "+node, ready, concerns)
 			} else if len(ready) == 0 && len(workloads) == 1 {
-				c.report(risk{concerns: concerns, blocks: true, reason: move.AttacherDown, message: name + " has no ready pod"})
+				c.report(risk{concerns: concerns, blocks: true, fault: attacherDown, message: name + " has no ready pod"})
 			}
 		}
 	}
@@ -119,7 +118,7 @@ func (c *check) hasSharedVolume(driver string) bool {
 // reportLoneAttacher reports a csi-attacher that would be lost with one node, and whether it would come back.
 func (c *check) reportLoneAttacher(driver, finding string, ready replicas, concerns func(*v1.Pod) bool) {
 	why := c.whyLost(ready)
-	r := risk{node: ready.onlyNode(), concerns: concerns, blocks: why != "", reason: move.AttacherOnOneNode, message: finding + "; " + consequence(why)}
+	r := risk{node: ready.onlyNode(), concerns: concerns, blocks: why != "", fault: attacherOnOneNode, message: finding + "; " + consequence(why)}
 	if r.blocks && slices.ContainsFunc(ready, c.isFreedOnceOff) {
 		r.blocks = false
 		r.needsMachineOff = true
@@ -127,7 +126,7 @@ func (c *check) reportLoneAttacher(driver, finding string, ready replicas, conce
 	}
 
 	if catalog.DriverNamed(driver).OneController {
-		r.remedy = "this driver supports only one replica, so let ha-sidecar replace its pod, or run it on a node without stateful pods; see docs/setup/detach.md#prepare-the-attacher"
+		r.fault.remedy = "this driver supports only one replica, so let ha-sidecar replace its pod, or run it on a node without stateful pods; see docs/setup/detach.md#prepare-the-attacher"
 	}
 	c.report(r)
 }
@@ -159,5 +158,5 @@ func (c *check) checkLeaseDuration(who string, duration time.Duration, node stri
 	}
 
 	message := fmt.Sprintf("%s has a leader lease of %.0fs; if its leader's node died, no volume would be attached for that long", who, duration.Seconds())
-	c.report(risk{node: node, concerns: concerns, reason: move.AttacherLeaseLong, message: message})
+	c.report(risk{node: node, concerns: concerns, fault: attacherLeaseLong, message: message})
 }

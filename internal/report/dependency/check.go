@@ -23,7 +23,6 @@
 package dependency
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -110,10 +109,8 @@ type risk struct {
 	concerns func(*v1.Pod) bool
 	// blocks is true if the moves would be stuck. If it is false, the service comes back by itself and only delays them.
 	blocks  bool
-	reason  move.Reason
+	fault   fault
 	message string
-	// remedy replaces the usual remedy of the reason, unless it is empty.
-	remedy string
 	// needsMachineOff is true if the service comes back only once its machine is known to be off.
 	needsMachineOff bool
 	// needsHost is true if the risk arises only when the host of a VM loses power.
@@ -151,10 +148,10 @@ func (c *Checker) Check(ctx context.Context) Result {
 	return run.result
 }
 
-// report adds a risk, and the problem of the same name.
+// report adds a risk, and its problem.
 func (c *check) report(r risk) {
 	c.result.risks = append(c.result.risks, r)
-	c.result.Problems = append(c.result.Problems, status.Problem{Code: string(r.reason), Warning: !r.blocks, Message: r.message, Remedy: cmp.Or(r.remedy, r.reason.Forecast().Remedy)})
+	c.result.Problems = append(c.result.Problems, status.Problem{Code: r.fault.problem, Warning: !r.blocks, Message: r.message, Remedy: r.fault.remedy})
 }
 
 // warn adds a problem as a warning, unless the result has it already. It changes no forecast.
@@ -172,7 +169,7 @@ func (r Result) Caveats(p *status.Pod, scenario move.Scenario, way status.Way) (
 			continue
 		}
 		if pod, err := r.pods.Pods(p.Namespace).Get(p.Name); err == nil && found.concerns(pod) {
-			caveats = append(caveats, move.Caveat{Result: found.resultFor(way), Finding: move.Finding{Reason: found.reason, Detail: found.message, Remedy: found.remedy}})
+			caveats = append(caveats, move.Caveat{Result: found.resultFor(way), Finding: move.Finding{Reason: found.fault.reason, Detail: found.message, Remedy: found.fault.remedy}})
 		}
 	}
 	return caveats

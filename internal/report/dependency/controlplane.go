@@ -4,7 +4,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
@@ -23,7 +22,7 @@ func (c *check) checkControlPlane() {
 
 		if why := plane.WhyStopsWithout(node.Name); why != "" {
 			c.result.risks = append(c.result.risks, risk{
-				node: node.Name, concerns: everyPod, blocks: true, reason: move.ControlPlaneLost,
+				node: node.Name, concerns: everyPod, blocks: true, fault: controlPlaneLost,
 				message: "if node " + node.Name + " died, nothing could be moved, because " + why,
 			})
 		}

@@ -47,7 +47,7 @@ func TestNoMoveIsForecastOffANodeThatTheControlPlaneWouldNotSurvive(t *testing.T
 
 			for scenario, o := range move.OutcomesOf(&pods[0]) {
 				want := c.moves || move.Scenario(scenario) == move.LostPath
-				if o.Protected() != want || (o.Reason == string(move.ControlPlaneLost)) == want {
+				if o.Protected() != want || (o.Reason == string(move.DependencyOnOneNode)) == want {
 					t.Errorf("scenario %d has the outcome %+v", scenario, *o)
 				}
 			}

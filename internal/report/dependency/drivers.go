@@ -9,7 +9,6 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 // checkDrivers reports what no setting of ha-sidecar can change about a driver.
@@ -25,7 +24,7 @@ func (c *check) checkDrivers() {
 		if known.Platform != nil && known.Platform.DetachNeedsHost {
 			c.result.risks = append(c.result.risks, risk{
 				concerns: func(pod *v1.Pod) bool { return slices.Contains(c.driversOf(pod), d.Name) },
-				blocks:   true, needsHost: true, reason: move.DetachNeedsHost,
+				blocks:   true, needsHost: true, fault: detachNeedsHost,
 				message: known.Platform.Name + " detaches no disk from a VM whose host has lost power",
 			})
 		}

@@ -12,7 +12,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/attachers"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -55,24 +54,24 @@ func (c *check) checkAddon(name string, lease *coordinationv1.Lease, known []*v1
 	ready := c.readyAmong(filter(c.allPods, func(pod *v1.Pod) bool { return workloads.Has(workloadOf(pod)) }))
 
 	if len(ready) == 0 && !renewed {
-		c.report(risk{concerns: concerns, blocks: true, reason: move.AddonsDown, message: name + " does not run, so the network fence gets no answer"})
+		c.report(risk{concerns: concerns, blocks: true, fault: addonsDown, message: name + " does not run, so the network fence gets no answer"})
 		return
 	}
 
 	if node := ready.onlyNode(); node != "" {
 		why := c.whyLost(ready)
-		c.report(risk{node: node, concerns: concerns, blocks: why != "", reason: move.AddonsOnOneNode, message: name + " has all its ready pods on node " + node + "; " + consequence(why)})
+		c.report(risk{node: node, concerns: concerns, blocks: why != "", fault: addonsOnOneNode, message: name + " has all its ready pods on node " + node + "; " + consequence(why)})
 	}
 
 	if duration > longLease {
 		message := fmt.Sprintf("%s has a leader lease of %.0fs; if its leader's node died, the network fence would wait that long", name, duration.Seconds())
-		c.report(risk{node: leaders.onlyNode(), concerns: concerns, blocks: false, reason: move.AddonsLeaseLong, message: message})
+		c.report(risk{node: leaders.onlyNode(), concerns: concerns, blocks: false, fault: addonsLeaseLong, message: message})
 	}
 }
 
 // spares reports whether the risk is one of a storage fence, and the outcome does not depend on that fence.
 func (r risk) spares(way status.Way) bool {
-	return way != status.Fence && slices.Contains([]move.Reason{move.AddonsDown, move.AddonsOnOneNode, move.AddonsLeaseLong, move.DetachNeedsHost}, r.reason)
+	return way != status.Fence && slices.Contains([]fault{addonsDown, addonsOnOneNode, addonsLeaseLong, detachNeedsHost}, r.fault)
 }
 
 // checkCephDaemons warns of Ceph daemons that a network fence would cut off together with their node. It changes no

@@ -32,7 +32,7 @@ func (c *check) checkOperators() {
 
 		why := c.whyLost(ready)
 		c.report(risk{
-			node: node, concerns: func(pod *v1.Pod) bool { return move.OperatorGroup(pod) == group }, blocks: why != "", reason: move.OperatorOnOneNode,
+			node: node, concerns: func(pod *v1.Pod) bool { return move.OperatorGroup(pod) == group }, blocks: why != "", fault: operatorOnOneNode,
 			message: fmt.Sprintf("%s seems to be the operator of %s, and has all its ready pods on node %s; %s", workloadOf(ready[0]), group, node, consequence(why)),
 		})
 	}

@@ -76,11 +76,10 @@ func (c *check) whyLost(r replicas, waiting ...*webhook) string {
 	}
 
 	if namespace, err := c.namespaces.Get(r[i].Namespace); err == nil {
-		switch move.CheckScopeToReplace(r[i], namespace, c.cfg.OptIn).Reason {
-		case "":
-		case move.NotOptedIn:
+		switch objection := move.CheckScopeToReplace(r[i], namespace, c.cfg.OptIn); {
+		case objection.Reason == move.NotOptedIn:
 			return "pod " + move.PodName(r[i]) + " has not opted in with ha-sidecar.io/failover=enabled, so ha-sidecar does not replace it"
-		default:
+		case objection.Reason != "":
 			return "namespace " + namespace.Name + " has opted out, so ha-sidecar replaces none of its pods"
 		}
 	}
@@ -157,7 +156,7 @@ func (c *check) checkOwnReplicas() {
 		return
 	}
 
-	r := risk{node: node, concerns: everyPod, reason: move.OneReplica, blocks: true}
+	r := risk{node: node, concerns: everyPod, fault: oneReplica, blocks: true}
 	then := "nothing would move until Kubernetes replaces ha-sidecar's pod, by default after 5 minutes"
 	if !move.IsReplaceable(own) {
 		then = "nothing would move, and Kubernetes may never replace ha-sidecar's pod"

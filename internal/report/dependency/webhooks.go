@@ -15,7 +15,6 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -157,7 +156,7 @@ func (c *check) reportWebhook(w *webhook) {
 
 	r.message = fmt.Sprintf("webhook %s fails closed on %s, and its Service %s/%s has ", w.name, intercepted, w.service.Namespace, w.service.Name)
 	if r.node == "" {
-		r.reason = move.WebhookDown
+		r.fault = webhookDown
 		r.blocks = true
 		r.message += "no ready pod"
 		c.report(r)
@@ -169,7 +168,7 @@ func (c *check) reportWebhook(w *webhook) {
 	if w.firstOf(c.detectionRequests(r.node)) != "" {
 		why = "the node could not be marked as failed, or no controller could lead"
 	}
-	r.reason = move.WebhookOnOneNode
+	r.fault = webhookOnOneNode
 	r.blocks = why != ""
 	r.message += "all its ready pods on node " + r.node + "; " + consequence(why)
 	c.report(r)

@@ -16,20 +16,21 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
 
 // Subjects returns a function that finds the facts about a node which choose the wording of a remedy. That function
 // reads each node only once, so get a new one for each status report.
 func (t *Tracker) Subjects() func(node string) move.Subject {
 	subjects := map[string]move.Subject{}
-	troubles := t.cfg.Failover.Troubles()
+	troubles := t.cfg.Failover.Plan()
 	plane := sync.OnceValue(t.findControlPlane)
 	local := sync.OnceValue(t.findLocalData)
 	heartbeats := sync.OnceValue(t.findLastHeartbeats)
 
 	return func(node string) move.Subject {
 		if _, known := subjects[node]; !known {
-			s := t.subjectOf(node, troubles.ByNode[node], plane(), local)
+			s := t.subjectOf(node, troubles.Nodes[node], plane(), local)
 			if s.Confirmable {
 				_, heartbeat := t.stateOf(node)
 				s.SilentTogether = countAround(heartbeats(), heartbeat)
@@ -42,7 +43,7 @@ func (t *Tracker) Subjects() func(node string) move.Subject {
 
 // subjectOf returns the facts about a node that choose the wording of a remedy. record is zero if failover has no plan
 // for the node yet. Only that record has what the node has reported of its mounts.
-func (t *Tracker) subjectOf(name string, record move.Trouble, plane controlplane.Roles, local func() localdisks.Data) move.Subject {
+func (t *Tracker) subjectOf(name string, record plan.Node, plane controlplane.Roles, local func() localdisks.Data) move.Subject {
 	s := move.Subject{Node: name, Sidecar: !t.cfg.Drivers.IsCluster(), Veto: record.Subject.Veto, Precaution: record.Subject.Precaution}
 	node, err := t.nodes.Get(name)
 	if err != nil {

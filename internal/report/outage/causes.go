@@ -172,7 +172,7 @@ func (t *Tracker) withLateDetach(o *outage, e explanation) explanation {
 			e.hasFailed = true
 		}
 		if w.LastError == "" && slices.ContainsFunc(t.allPodsOn(o.node), isAttacherThatStays) && o.kind == status.DeadNode {
-			e.cause = move.Finding{Reason: move.AttacherOnOneNode, Detail: w.Message + ", and seems to run on the failed node"}
+			e.cause = move.Finding{Reason: move.DependencyOnOneNode, Detail: w.Message + ", and seems to run on the failed node", Remedy: "start the driver's controller on a working node"}
 		}
 		return e
 	}

@@ -168,7 +168,7 @@ func (t *Tracker) waitingFor(pv *v1.PersistentVolume, f failure) (waiting []outa
 // waitingForMoves returns the successors that wait for a move which has outlasted its failure, as a fence does, or
 // for a volume that a Ready node does not release.
 func (t *Tracker) waitingForMoves() (waiting []outage) {
-	for _, m := range slices.Concat(t.cfg.Operations(), t.cfg.Failover.Troubles().Pending()) {
+	for _, m := range slices.Concat(t.cfg.Operations(), t.cfg.Failover.Plan().Pending()) {
 		for _, name := range m.Volumes {
 			pv, err := t.volumes.Get(name)
 			if err == nil && m.Node != "" {

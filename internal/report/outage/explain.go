@@ -23,7 +23,7 @@ import (
 var stepWaits = map[status.Step]move.Reason{
 	status.Holding: move.StepHolding, status.Evicting: move.StepEvicting, status.Fencing: move.StepFencing,
 	status.Deleting: move.StepDeleting, status.Detaching: move.StepDetaching, status.Starting: move.StepStarting,
-	status.Detecting: move.Unconfirmed, status.Waiting: move.InProgress,
+	status.Detecting: move.Unconfirmed, status.Waiting: move.StepFencing,
 }
 
 // explanation is what a pod that is down waits for.
@@ -90,7 +90,7 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 		return nil
 	}
 
-	troubles := t.cfg.Failover.Troubles()
+	troubles := t.cfg.Failover.Plan()
 	moves := groupBy(slices.Concat(t.cfg.Operations(), troubles.Pending()), func(m move.Progress) string { return m.Node })
 	fences := groupBy(t.cfg.FenceWaits(), func(w status.Wait) string { return w.Node })
 	failingStorage := t.describeFailingStorage(troubles.FailingStorage, found)
@@ -107,7 +107,7 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 		_, showsLife := alive[o.node]
 		e := t.explain(&o, activity{
 			moves:  slices.Concat(moves[o.node], moves[""]), // A volume that fails everywhere has a move without a node.
-			fences: fences[o.node], switchesOff: troubles.ByNode[o.node].Machine != 0, showsLife: showsLife, failingStorage: failingStorage,
+			fences: fences[o.node], switchesOff: troubles.Nodes[o.node].Machine != 0, showsLife: showsLife, failingStorage: failingStorage,
 		})
 		e = e.warnOfRestarts(fencedAlive)
 		o.observe(e, subjectOf(o.node), now)
@@ -145,19 +145,27 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 
 // withMove explains an outage by its move, unless the objects show more.
 func (e explanation) withMove(o *outage, m move.Progress, switchesOff bool) explanation {
+	// The objects already show that the failure is unconfirmed, and with the detail.
+	if m.Why.Reason == move.Unconfirmed && e.step == status.Detecting {
+		return e
+	}
+
+	// A volume without a pod keeps nothing down yet. Kubernetes detaches that of an evicted pod, and the machine's fence
+	// begins once a successor waits.
+	if m.Why.Reason == move.NoUser && (o.kind == status.LostPath || m.Why.Until.IsZero()) {
+		return e
+	}
+
 	switch {
-	case m.Why.Reason == move.Unconfirmed && e.step == status.Detecting: // the objects already show this, with the detail
-	case m.Why.Reason == move.NoUser && o.kind == status.LostPath: // Kubernetes detaches the volume of an evicted pod
-	case m.Why.Reason == move.NoUser && m.Why.Until.IsZero(): // the machine's fence begins once a successor waits
 	case m.Step == status.Observed:
 		e.step = m.Step
 		e.why = move.Finding{Reason: move.OnlyObserving, Detail: e.why.Detail}
 	case m.Step == status.Refused && switchesOff:
-		return explanation{step: status.Waiting, nextObstacle: m.Outlook.NextObstacle}.because(move.PowerOff, "")
-	case m.Why.Reason == move.InProgress:
+		return explanation{step: status.Waiting, nextObstacle: m.NextObstacle}.because(move.PowerOff, "")
+	case m.Why.Reason == move.StepFencing:
 		return explanation{step: status.Fencing}.because(move.StepFencing, "")
 	case m.Why.Reason != "":
-		return explanation{step: m.Step, why: m.Why, nextObstacle: m.Outlook.NextObstacle}
+		return explanation{step: m.Step, why: m.Why, nextObstacle: m.NextObstacle}
 	case stepWaits[m.Step] == e.why.Reason:
 		e.lastError = m.Message
 	default:
@@ -174,6 +182,7 @@ func (e explanation) withFenceWait(w status.Wait) explanation {
 
 	switch row := e.why.Reason.Row(); {
 	case !row.EndsIfOff, w.LastError == "":
+		return e // the power fence does not fail, or the pod does not wait for it
 	case row.AwaitsReturn: // The device may be part of the maintenance, so its error is no failure of the step.
 		e.nextObstacle = cmp.Or(e.nextObstacle, move.Finding{Reason: move.PowerOff, Detail: "the power fence fails: " + w.LastError})
 	default:
@@ -270,7 +279,7 @@ func (t *Tracker) moveOf(o *outage, moves []move.Progress) (best move.Progress, 
 		if !slices.Contains(m.Pods, move.PodName(o.pod)) && !t.uses(o.pod, m.Volumes...) {
 			continue
 		}
-		if m.Why.Reason == move.InProgress && best.Step == status.Deleting {
+		if m.Why.Reason == move.StepFencing && best.Step == status.Deleting {
 			continue // the plan only knows that the fence has begun, and the move is past it
 		}
 		if m.Why.Reason != "" || m.Message != "" {

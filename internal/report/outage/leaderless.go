@@ -16,9 +16,11 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -26,7 +28,7 @@ import (
 // Read returns the stateful pods that are down in a namespace, or in all, by the API objects alone. It needs no
 // leader, and only the right to list. It finds no lost path under a running pod.
 func Read(ctx context.Context, client kubernetes.Interface, namespace string, clk clock.PassiveClock) ([]status.Outage, error) {
-	caches := kube.NewInformers(client) // they are filled here, and never run
+	caches := kubecache.NewInformers(client) // they are filled here, and never run
 	statefulSets := caches.Apps().V1().StatefulSets().Informer()
 	leases := caches.Coordination().V1().Leases().Informer()
 	idle := noLeader{nodestate.NewLeaseCache(leases.GetIndexer())}
@@ -75,7 +77,7 @@ func Read(ctx context.Context, client kubernetes.Interface, namespace string, cl
 // fill lists one kind of object into the store of an informer that does not run.
 func fill[L runtime.Object](ctx context.Context, what string, informer cache.SharedIndexInformer, list func(context.Context, metav1.ListOptions) (L, error)) error {
 	err := pager.New(kube.Pages(list)).EachListItemWithAlloc(ctx, metav1.ListOptions{}, func(obj runtime.Object) error {
-		trimmed, err := kube.Trim(obj)
+		trimmed, err := kubecache.Trim(obj)
 		if err != nil {
 			return err
 		}
@@ -96,4 +98,4 @@ func (noLeader) Evidence() volume.NodeEvidence                 { return volume.N
 func (noLeader) Undecided() []string                           { return nil }
 func (noLeader) NotRenewing() []string                         { return nil }
 func (noLeader) PodsUsing(volume.Handle) []*v1.Pod             { return nil }
-func (noLeader) Troubles() move.Troubles                       { return move.Troubles{} }
+func (noLeader) Plan() plan.Plan                               { return plan.Plan{} }

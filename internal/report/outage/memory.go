@@ -85,6 +85,7 @@ func (t *Tracker) refresh(pod *v1.Pod) (_ *v1.Pod, gone bool) {
 func (o *outage) limitAge(checkedAt time.Time) {
 	switch {
 	case checkedAt.IsZero():
+		return // no earlier check has seen the pod work
 	case o.showsLate:
 		o.since = move.Latest(o.since, o.pod.CreationTimestamp.Time)
 	default:

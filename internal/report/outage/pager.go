@@ -74,6 +74,7 @@ func (t *Tracker) lastingClaimOf(pod *v1.Pod) (first *v1.PersistentVolumeClaim) 
 	for _, claim := range t.reader.ClaimsOf(pod) {
 		switch {
 		case metav1.IsControlledBy(claim, pod):
+			continue // the claim of an ephemeral volume goes with its pod
 		case !slices.Contains(claim.Spec.AccessModes, v1.ReadWriteMany):
 			return claim
 		case first == nil:

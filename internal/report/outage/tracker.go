@@ -46,6 +46,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -69,7 +70,7 @@ type Health interface {
 // Failover reports which pods use a volume, and why pods have not moved. The failover controller implements it.
 type Failover interface {
 	PodsUsing(volume.Handle) []*v1.Pod
-	Troubles() move.Troubles
+	Plan() plan.Plan
 }
 
 // Config configures a Tracker.

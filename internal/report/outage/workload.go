@@ -118,6 +118,7 @@ func (t *Tracker) readMissingObjects(ctx context.Context, outages map[string]out
 		err := t.forEachWarning(ctx, namespace, func(event *v1.Event) {
 			switch pod := waiting[event.InvolvedObject.UID]; {
 			case pod == nil:
+				return
 			case event.Reason != "FailedMount":
 				otherErrorAt[pod.UID] = move.Latest(otherErrorAt[pod.UID], event.LastTimestamp.Time)
 			case t.isAboutOwnObject(event, pod):

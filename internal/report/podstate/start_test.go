@@ -7,7 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 )
 
 func TestSinceWhenAPodWithItsSandboxWaitsForItsNode(t *testing.T) {
@@ -62,7 +62,7 @@ func TestSinceWhenAPodWithItsSandboxWaitsForItsNode(t *testing.T) {
 				},
 			},
 		}
-		if _, err := kube.Trim(pod); err != nil { // as in the tracker's cache
+		if _, err := kubecache.Trim(pod); err != nil { // as in the tracker's cache
 			t.Fatal(err)
 		}
 

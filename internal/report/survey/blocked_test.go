@@ -8,7 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -42,7 +42,7 @@ func TestDriverThatBlocksNodesIsAWarning(t *testing.T) {
 				Spec:       v1.PodSpec{Containers: []v1.Container{{Args: strings.Fields(args)}}},
 			})
 			f.cfg.Drivers = volume.ClusterDrivers(nil, nil)
-			f.build(kube.NewInformers)()
+			f.build(kubecache.NewInformers)()
 			advance(retryInterval)
 			want(t, f.report(Query{}).Instance.Problems, codeAndWarning, problems...)
 		})

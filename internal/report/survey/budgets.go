@@ -110,7 +110,10 @@ func (s *Surveyor) checkBudgets(pods []status.Pod, index budgetIndex) {
 				names = append(names, b.Name)
 			}
 			slices.Sort(names)
-			s.deny(p, move.SeveralBudgets, fmt.Sprintf("the disruption budgets %s all select pod %s, which eviction does not support", strings.Join(names, ", "), move.PodName(pod)))
+			s.deny(p, move.Finding{
+				Reason: move.DisruptionBudget, Remedy: "keep one of them, or set --override-pdb (failover.overridePDB in the chart)",
+				Detail: fmt.Sprintf("the disruption budgets %s all select pod %s, which eviction does not support", strings.Join(names, ", "), move.PodName(pod)),
+			})
 		case len(budgets) == 1 && !budgets[0].exempts(pod):
 			charged[budgets[0]] = append(charged[budgets[0]], p)
 		}
@@ -125,8 +128,7 @@ func (s *Surveyor) checkBudgets(pods []status.Pod, index budgetIndex) {
 
 	for i := range pods {
 		o := pods[i].LostPath
-		byBudget := o.Reason == string(move.DisruptionBudget) || o.Reason == string(move.SeveralBudgets)
-		if o.Result == status.Blocked && byBudget {
+		if o.Result == status.Blocked && o.Reason == string(move.DisruptionBudget) {
 			s.blockSharers(&pods[i], pods)
 		}
 	}
@@ -141,8 +143,10 @@ func (s *Surveyor) blockSharers(kept *status.Pod, pods []status.Pod) {
 			continue
 		}
 		if volumes.Intersection(s.exclusiveVolumesOf(p)).Len() > 0 {
-			weaken(p, status.Blocked, move.Reason(kept.LostPath.Reason),
-				fmt.Sprintf("pod %s/%s would be evicted, but could not start: it shares a volume with pod %s, which a budget keeps on the node", p.Namespace, p.Name, kept.Name))
+			weaken(p, status.Blocked, move.Finding{
+				Reason: move.DisruptionBudget, Remedy: kept.LostPath.Remedy,
+				Detail: fmt.Sprintf("pod %s/%s would be evicted, but could not start: it shares a volume with pod %s, which a budget keeps on the node", p.Namespace, p.Name, kept.Name),
+			})
 		}
 	}
 }
@@ -162,31 +166,33 @@ func (s *Surveyor) charge(b *budget, p *status.Pod, i, n int) {
 	const tooMany = "disruption budget %s allows %d of its pods to be evicted at once, and %d are on node %s"
 	switch allowed := int(b.Status.DisruptionsAllowed); {
 	case allowed <= 0:
-		s.deny(p, move.DisruptionBudget, fmt.Sprintf("disruption budget %s allows no eviction of pod %s/%s: it needs %d healthy pods and has %d",
-			b.Name, p.Namespace, p.Name, b.Status.DesiredHealthy, b.Status.CurrentHealthy))
+		s.deny(p, move.Finding{Reason: move.DisruptionBudget, Detail: fmt.Sprintf("disruption budget %s allows no eviction of pod %s/%s: it needs %d healthy pods and has %d",
+			b.Name, p.Namespace, p.Name, b.Status.DesiredHealthy, b.Status.CurrentHealthy)})
 	case n > allowed && !b.alwaysAllows():
-		s.deny(p, move.DisruptionBudget, fmt.Sprintf(tooMany+"; if the failure makes them not Ready, it allows none", b.Name, allowed, n, p.Node))
+		s.deny(p, move.Finding{Reason: move.DisruptionBudget, Detail: fmt.Sprintf(tooMany+"; if the failure makes them not Ready, it allows none", b.Name, allowed, n, p.Node)})
 	case b.Status.DesiredHealthy == 0 && int(b.Status.CurrentHealthy) <= n && !b.alwaysAllows():
 		// Kubernetes exempts a pod that is not Ready only from a budget that needs a healthy pod.
-		s.deny(p, move.DisruptionBudget, fmt.Sprintf("disruption budget %s has no healthy pod outside node %s; if the failure makes pod %s/%s not Ready, it allows no eviction", b.Name, p.Node, p.Namespace, p.Name))
+		s.deny(p, move.Finding{Reason: move.DisruptionBudget, Detail: fmt.Sprintf("disruption budget %s has no healthy pod outside node %s; if the failure makes pod %s/%s not Ready, it allows no eviction", b.Name, p.Node, p.Namespace, p.Name)})
 	case i >= allowed:
-		weaken(p, status.Delayed, move.DisruptionBudget, fmt.Sprintf(tooMany, b.Name, allowed, n, p.Node))
+		weaken(p, status.Delayed, move.Finding{Reason: move.DisruptionBudget, Detail: fmt.Sprintf(tooMany, b.Name, allowed, n, p.Node)})
 	}
 }
 
 // deny forecasts that the API server refuses the pod's eviction. With --override-pdb, that only delays the move.
-func (s *Surveyor) deny(p *status.Pod, reason move.Reason, message string) {
-	if s.cfg.OverridesBudgets {
-		weaken(p, status.Delayed, reason, message+"; the pod is deleted at --evict-deadline, or as soon as it is not ready")
-	} else {
-		weaken(p, status.Blocked, reason, message)
+func (s *Surveyor) deny(p *status.Pod, why move.Finding) {
+	if !s.cfg.OverridesBudgets {
+		weaken(p, status.Blocked, why)
+		return
 	}
+
+	why.Detail += "; the pod is deleted at --evict-deadline, or as soon as it is not ready"
+	weaken(p, status.Delayed, why)
 }
 
 // weaken lowers the pod's forecast for a lost path to result.
-func weaken(p *status.Pod, result status.Result, reason move.Reason, message string) {
-	p.LostPath = move.Caveat{Result: result, Finding: move.Finding{Reason: reason, Detail: message}}.Weaken(p.LostPath)
-	if p.LostPath.Result == status.Delayed && p.LostPath.Reason == string(reason) {
+func weaken(p *status.Pod, result status.Result, why move.Finding) {
+	p.LostPath = move.Caveat{Result: result, Finding: why}.Weaken(p.LostPath)
+	if p.LostPath.Result == status.Delayed && p.LostPath.Reason == string(why.Reason) {
 		p.LostPath.Remedy = "" // the reason's remedy is for a refusal, and would only lead to this same delay
 	}
 }

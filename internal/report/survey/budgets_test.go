@@ -28,7 +28,7 @@ func aBudget(healthy, needed int32, edits ...func(*pdb)) *pdb {
 
 // The rule is that of EvictionREST.Create in Kubernetes 1.37.
 func TestBudgets(t *testing.T) {
-	const moves, denied, several = "Moves", "Blocked DisruptionBudget", "Blocked SeveralDisruptionBudgets"
+	const moves, denied, several = "Moves", "Blocked DisruptionBudget", "Blocked DisruptionBudget"
 	always := func(b *pdb) { b.Spec.UnhealthyPodEvictionPolicy = new(policyv1.AlwaysAllow) }
 	selects := func(selector string) func(*pdb) {
 		return func(b *pdb) { b.Spec.Selector = must(metav1.ParseToLabelSelector(selector)) }
@@ -52,7 +52,7 @@ func TestBudgets(t *testing.T) {
 		"the only pod, AlwaysAllow":     {budgets: []*pdb{aBudget(1, 0, always)}, want: []string{moves}},
 		"overridden":                    {budgets: []*pdb{aBudget(1, 1)}, override: true, want: []string{"Delayed DisruptionBudget"}},
 		"two that allow it":             {budgets: []*pdb{aBudget(3, 2), aBudget(3, 1, selects(""))}, want: []string{several}},
-		"two, overridden":               {budgets: []*pdb{aBudget(3, 2), aBudget(3, 2)}, override: true, want: []string{"Delayed SeveralDisruptionBudgets"}},
+		"two, overridden":               {budgets: []*pdb{aBudget(3, 2), aBudget(3, 2)}, override: true, want: []string{"Delayed DisruptionBudget"}},
 		"of another namespace":          {budgets: []*pdb{aBudget(1, 1, func(b *pdb) { b.Namespace = "other" })}, want: []string{moves}},
 		"of other pods":                 {budgets: []*pdb{aBudget(1, 1, selects("app=web")), aBudget(1, 1, selects("app=db,role=primary"))}, want: []string{moves}},
 		"by an expression":              {budgets: []*pdb{aBudget(1, 1, selects("app in (db,web)"))}, want: []string{denied}},

@@ -147,7 +147,7 @@ func (s *Surveyor) podsIn(namespace string) []*v1.Pod {
 
 // noteBreaker outdates all forecasts if the circuit breaker has changed, which no object shows.
 func (s *Surveyor) noteBreaker() {
-	state := cmp.Or(s.cfg.Failover.Breaker().State, "closed") // it has no state before the first plan
+	state := cmp.Or(s.cfg.Failover.Plan().Breaker.State, status.BreakerClosed) // it has no state before the first plan
 	if state != s.breaker {
 		s.breaker = state
 		s.changes.add(s.nodes.ListKeys()...)

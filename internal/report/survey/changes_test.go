@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -229,7 +230,9 @@ type breakerOf struct {
 	state *atomic.Pointer[string]
 }
 
-func (b breakerOf) Breaker() status.Breaker { return status.Breaker{State: *b.state.Load()} }
+func (b breakerOf) Plan() plan.Plan {
+	return plan.Plan{Breaker: status.Breaker{State: *b.state.Load()}}
+}
 
 func TestBreakerThatClosesOutdatesAllForecasts(t *testing.T) {
 	run(t, "", func(t *testing.T, f *fixture) {

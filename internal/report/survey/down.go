@@ -35,7 +35,7 @@ type down struct {
 func (s *Surveyor) findDown() down {
 	d := down{now: s.cfg.Clock.Now(), ofProcess: s.cfg.ProcessCaveats(), lowerOrdinalDown: s.lowerOrdinalDown}
 	subjectOf := s.cfg.Subjects()
-	d.nodesFail = len(s.cfg.Failover.Troubles().ByNode) > 0
+	d.nodesFail = len(s.cfg.Failover.Plan().Nodes) > 0
 	snapshot := s.cfg.Outages()
 	d.outages = snapshot.Outages
 	d.ofMoves = snapshot.Waits

@@ -30,7 +30,7 @@ func (s *Surveyor) recordForecasts(last *survey) {
 	problems := sets.New[string]()
 	for _, p := range slices.Concat(s.cfg.Problems(), last.problems) {
 		// An operator on one node concerns only its own pods, whose forecasts name it already. It may belong to another namespace.
-		if !p.Warning && p.Code != string(move.OperatorOnOneNode) {
+		if !p.Warning && p.Code != status.OperatorOnOneNode {
 			problems.Insert(p.Code)
 		}
 	}

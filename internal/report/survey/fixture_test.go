@@ -27,6 +27,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -50,7 +51,7 @@ type fixture struct {
 	t        testing.TB
 	api      *fakeapi.Server
 	cfg      Config
-	policy   failover.Policy
+	policy   plan.Policy
 	verdicts []volume.Verdict
 	fences   []volume.FenceOffer
 	// wrap, if set, changes what the surveyor sees of failover.
@@ -59,7 +60,7 @@ type fixture struct {
 	stop     func()
 }
 
-// Verdicts implements failover.Verdicts, as Changed does.
+// VerdictsAndFailedNodes and the methods after it implement failover.Health.
 func (f *fixture) VerdictsAndFailedNodes() (_ []volume.Verdict, failed []string) {
 	for _, v := range f.verdicts {
 		if v.Source == volume.SourceNode && v.FailsFromNode() {
@@ -69,15 +70,17 @@ func (f *fixture) VerdictsAndFailedNodes() (_ []volume.Verdict, failed []string)
 	return f.verdicts, failed
 }
 
-func (f *fixture) Offers([]string) []volume.FenceOffer { return f.fences }
+func (f *fixture) offers([]string) []volume.FenceOffer { return f.fences }
+func (f *fixture) Overdue() []string                   { return nil }
+func (f *fixture) Evidence() volume.NodeEvidence       { return volume.NodeEvidence{} }
 func (f *fixture) Unmonitored(string) string           { return "" }
 func (f *fixture) Changed() <-chan struct{}            { return nil }
 
 func newFixture(t testing.TB) *fixture {
-	f := &fixture{t: t, policy: failover.DefaultPolicy(driver), api: fakeapi.New(
+	f := &fixture{t: t, policy: plan.DefaultPolicy(), api: fakeapi.New(
 		&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: driver}}, &v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}},
 	)}
-	f.policy.Mode, f.policy.HoldOff = failover.ModeEnforce, 0
+	f.policy.Mode, f.policy.HoldOff = plan.ModeEnforce, 0
 	f.fences = []volume.FenceOffer{{Name: "detach", Scope: volume.ScopeVolume}}
 	f.cfg = Config{
 		Drivers: volume.OneDriver(driver), Registry: metrics.NewKubeRegistry(), Clock: clock.RealClock{},
@@ -155,7 +158,8 @@ func ofOtherDriver(_ *v1.Pod, pv *v1.PersistentVolume) { pv.Spec.CSI.Driver = "o
 func (f *fixture) build(newInformers func(kubernetes.Interface) informers.SharedInformerFactory) (start func()) {
 	cfg := f.cfg
 	cfg.Informers = newInformers(f.api)
-	decider := must(failover.New(failover.Config{Policy: f.policy, Verdicts: f, Fences: f, Informers: cfg.Informers, Failing: make(chan string)}))
+	f.policy.Drivers = cfg.Drivers
+	decider := must(failover.New(failover.Config{Policy: f.policy, Health: f, Fences: f.offers, Informers: cfg.Informers, Failing: make(chan string)}))
 	if cfg.Failover = decider; f.wrap != nil {
 		cfg.Failover = f.wrap(decider)
 	}

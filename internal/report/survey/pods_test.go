@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -34,7 +34,7 @@ func TestLostPathNeedsAReport(t *testing.T) {
 
 func TestObserveProtectsNothingAndShowsWhatEnforceWould(t *testing.T) {
 	run(t, "", func(t *testing.T, f *fixture) {
-		f.policy.Mode, f.fences, f.cfg.Observes = failover.ModeObserve, nil, true
+		f.policy.Mode, f.fences, f.cfg.Observes = plan.ModeObserve, nil, true
 		f.start()
 		p := f.report(Query{}).Pods[0]
 		if p.LostPath != (status.Outcome{Result: status.Moves, Way: status.Eviction, Observed: true}) || p.DeadNode.Observed || p.DeadNode.Reason != "NoFence" {
@@ -46,7 +46,7 @@ func TestObserveProtectsNothingAndShowsWhatEnforceWould(t *testing.T) {
 func TestNoFenceTestIsAdvisedForLonghorn(t *testing.T) {
 	for name, isLonghorn := range map[string]bool{"driver.longhorn.io": true, "other.example.com": false} {
 		run(t, name, func(t *testing.T, f *fixture) {
-			f.policy = failover.DefaultPolicy(name)
+			f.policy = plan.DefaultPolicy()
 			f.fences = nil
 			f.cfg.Drivers = volume.OneDriver(name)
 			f.api.Add(&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: name}})

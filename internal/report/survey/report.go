@@ -59,7 +59,7 @@ func (s *Surveyor) Report(ctx context.Context, q Query) (r status.Report, err er
 
 	in := &r.Instance
 	in.Problems = slices.Concat(in.Problems, last.problems)
-	in.Breaker = s.cfg.Failover.Breaker()
+	in.Breaker = s.cfg.Failover.Plan().Breaker
 	in.PastMoves = s.listPastMoves()
 	in.Attachers = last.attachers
 	if q == (Query{}) {
@@ -154,7 +154,7 @@ func (s *Surveyor) listMoves() (worded []status.Move) {
 		}
 	}
 
-	for _, m := range s.cfg.Failover.Troubles().Pending() {
+	for _, m := range s.cfg.Failover.Plan().Pending() {
 		i := 0
 		found := false
 		for j := 0; j < len(m.Volumes) && !found; j++ {

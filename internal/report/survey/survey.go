@@ -45,6 +45,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -67,8 +68,7 @@ const (
 type Failover interface {
 	// Forecast fails while the controller is not running, and once ctx ends.
 	Forecast(ctx context.Context, nodes []string) ([]status.Pod, error)
-	Breaker() status.Breaker
-	Troubles() move.Troubles
+	Plan() plan.Plan
 }
 
 // Config configures a Surveyor. All fields are required.

@@ -11,7 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -146,7 +146,7 @@ func BenchmarkSurvey(b *testing.B) {
 						f.api.Add(aBudget(3, 2, func(b *pdb) { b.Spec.Selector.MatchLabels["app"] = set }))
 					}
 				}
-				f.build(kube.NewInformers)()
+				f.build(kubecache.NewInformers)()
 				for f.surveyor.last.Load() == nil {
 					time.Sleep(10 * time.Millisecond)
 				}

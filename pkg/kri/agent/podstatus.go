@@ -34,7 +34,6 @@ func podStatus(in statusInput) v1.PodStatus {
 		QOSClass:           old.QOSClass,
 		Reason:             old.Reason,
 		Message:            old.Message,
-		VolumeHealth:       old.VolumeHealth,
 	}
 	for _, ip := range in.seen.IPs {
 		out.PodIP, out.PodIPs = in.seen.IPs[0], append(out.PodIPs, v1.PodIP{IP: ip})

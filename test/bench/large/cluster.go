@@ -20,7 +20,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/transport"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/agent"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/csidriver"
@@ -102,7 +102,7 @@ func (c *Cluster) start(ctx context.Context, nodes int, renewEvery time.Duration
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	informers := kube.NewInformers(c.Admin)
+	informers := kubecache.NewInformers(c.Admin)
 	c.cleanups = append(c.cleanups, func() error { cancel(); c.nodes.Wait(); informers.Shutdown(); return nil })
 	c.powerOff = make([]context.CancelFunc, nodes)
 	c.hollow = hollow.Config{

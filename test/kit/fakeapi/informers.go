@@ -5,16 +5,16 @@ import (
 	"time"
 	_ "unsafe" // for go:linkname
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
+
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
-
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
 
 // NewInformers returns a factory with the product's transform, so that cached objects lack the fields
-// that kube.Trim drops, and share their equal parts. Its Shutdown runs client-go's mutation detector,
+// that kubecache.Trim drops, and share their equal parts. Its Shutdown runs client-go's mutation detector,
 // which panics if any object was modified after it was cached.
 func NewInformers(client kubernetes.Interface) informers.SharedInformerFactory {
 	return NewResyncingInformers(client, 0)
@@ -22,7 +22,7 @@ func NewInformers(client kubernetes.Interface) informers.SharedInformerFactory {
 
 // NewResyncingInformers is NewInformers with a resync period, which only users of the library set.
 func NewResyncingInformers(client kubernetes.Interface, resync time.Duration) informers.SharedInformerFactory {
-	transform, detector := kube.NewTransform(), newDetector()
+	transform, detector := kubecache.NewTransform(), newDetector()
 	return checkedFactory{
 		detector: detector,
 		SharedInformerFactory: informers.NewSharedInformerFactoryWithOptions(client, resync, informers.WithTransform(func(obj any) (any, error) {

@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/agent"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -44,7 +44,7 @@ func TestLifeOfAPodWithAVolume(t *testing.T) {
 	cluster := must(testcluster.Start(ctx, testcluster.Config{Without: []string{"kube-controller-manager", "kube-scheduler"}}))
 	t.Cleanup(func() { must(0, cluster.Stop()) })
 	client, core := cluster.Client(), cluster.Client().CoreV1()
-	informers := kube.NewInformers(client)
+	informers := kubecache.NewInformers(client)
 	cfg := Config{
 		Agent: agent.Config{Name: "n1", LeaseRenewInterval: 100 * time.Millisecond, HousekeepingInterval: 100 * time.Millisecond},
 		REST:  cluster.RESTConfig(), Driver: "drv",

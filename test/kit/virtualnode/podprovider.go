@@ -118,6 +118,7 @@ func (p *podProvider) DeletePod(ctx context.Context, pod *v1.Pod) error {
 // RefreshPodStatus adds the host's address and the health of the pod's volumes.
 func (p *podProvider) RefreshPodStatus(pod *v1.Pod, status *v1.PodStatus) {
 	status.HostIP, status.HostIPs = p.cfg.IP, []v1.HostIP{{IP: p.cfg.IP}}
+	status.VolumeHealth = pod.Status.VolumeHealth
 	if health, ok := p.health.get(pod.UID); ok {
 		status.VolumeHealth = health
 	}

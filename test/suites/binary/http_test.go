@@ -164,8 +164,8 @@ func TestDebugPages(t *testing.T) {
 	if leads, _ := page[[]attacher.VolumeStatus](t, standby, "/debug/attach"); leads {
 		t.Error("the standby reports that it leads")
 	}
-	if leads, decision := page[failover.Decision](t, leader, "/debug/failover"); !leads || decision.Brake.Carriers != 1 {
+	if leads, decision := page[failover.DebugPage](t, leader, "/debug/failover"); !leads || decision.Brake.Nodes != 1 {
 		t.Errorf("leads %v, decision %+v; want the leader's, with one node that has the driver", leads, decision)
 	}
-	page[[]failover.Answer](t, leader, "/debug/failover?pod=default/none")
+	page[[]failover.Explanation](t, leader, "/debug/failover?pod=default/none")
 }

@@ -16,7 +16,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
@@ -65,13 +65,13 @@ func fillPowerFile(power string, forgotten int) string {
 
 func TestPowerFileOfInitPassesOnlyOnceItIsFilledIn(t *testing.T) {
 	t.Setenv("PATH", t.TempDir()) // a program named aws would stand in for the built-in agent
-	forEachOutputOfInit(t, func(t *testing.T, _, power string) {
-		must(t, powerfence.CheckFile(saveAs(t, "power.yaml", fillPowerFile(power, 0))))
-		for i, line := range strings.Split(power, "\n") {
+	forEachOutputOfInit(t, func(t *testing.T, _, file string) {
+		must(t, power.CheckFile(saveAs(t, "power.yaml", fillPowerFile(file, 0))))
+		for i, line := range strings.Split(file, "\n") {
 			if !unfilledLine.MatchString(line) {
 				continue
 			}
-			err := powerfence.CheckFile(saveAs(t, "power.yaml", fillPowerFile(power, i+1)))
+			err := power.CheckFile(saveAs(t, "power.yaml", fillPowerFile(file, i+1)))
 			if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("line %d:", i+1)) {
 				t.Errorf("with line %d forgotten: %v", i+1, err)
 			}

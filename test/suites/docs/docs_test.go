@@ -196,6 +196,9 @@ func TestMetricsOfTheProvisionerAreNamed(t *testing.T) {
 // foreignWords are names of other products and their APIs that look like our events.
 var foreignWords = []string{"ForceOff", "PowerMgmt", "PowerOn", "PowerState", "PowerStore"}
 
+// mergedReasons look like events too. Only the changelog may name them, to say what has replaced them.
+var mergedReasons = []string{"PowerUnchecked", "UnfenceWaits"}
+
 func TestEventsNamedExistAndAllAreNamed(t *testing.T) {
 	root, s := load(t)
 	if len(s.events) < 20 {
@@ -204,7 +207,8 @@ func TestEventsNamedExistAndAllAreNamed(t *testing.T) {
 	all := pages(t, root)
 	for path, text := range all {
 		for _, word := range eventWord.FindAllString(text, -1) {
-			if !s.literals[word] && !slices.Contains(foreignWords, word) {
+			isMapped := filepath.Base(path) == "CHANGELOG.md" && slices.Contains(mergedReasons, word)
+			if !s.literals[word] && !slices.Contains(foreignWords, word) && !isMapped {
 				t.Errorf("%s: there is no event %s", path, word)
 			}
 		}

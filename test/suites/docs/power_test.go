@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
@@ -33,7 +33,7 @@ func checkPowerFile(t *testing.T, content string) error {
 	}
 	file := filepath.Join(dir, "power.yaml")
 	rig.Must(t, os.WriteFile(file, []byte(content), 0o600))
-	return powerfence.CheckFile(file)
+	return power.CheckFile(file)
 }
 
 func TestExamplePowerFilesAreAccepted(t *testing.T) {

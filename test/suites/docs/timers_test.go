@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
+	"github.com/ha-sidecar/ha-sidecar/internal/controller/replacer"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
@@ -166,7 +168,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"report lifetime":      {in("internal/controller/health/nodereports", "reportGrace"), in("internal/controller/health/nodereports", "stallGrace")},
 		"stall timeout":        {in("internal/controller/failover/stall", "defaultStallTimeout")},
 		"failing mount":        {confirm * time.Duration(count("internal/controller/health/mountevents", "mountFailureFactor")), confirm * time.Duration(count("internal/controller/health/mountevents", "slowMountFactor"))},
-		"release timeout":      {move.Unmounting.Deadline().After, move.NotReadyStopping.Deadline().After},
+		"release timeout":      {health.UnmountTimeout, health.NotReadyUnmountTimeout},
 		"hold-off":             {flag("hold-off")},
 		"probe wait":           {in("internal/moving/move/ordinals", "probesShowWithin")},
 		"eviction deadline":    {flag("evict-deadline")},
@@ -175,7 +177,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"destination wait":     {in("internal/controller/failover/destination", "overdueWait")},
 		"eviction wait":        {in("pkg/hacontroller/podname", "deletionTimeout"), perPod},
 		"step-down time":       {move.StepDownTime},
-		"replacement delay":    {move.NoProgress.Deadline().After},
+		"replacement delay":    {replacer.NoProgressTimeout},
 		"suspect time":         {flag("suspect-for"), in("internal/controller/health/config", "DefaultSuspectMax")},
 		"toleration check":     {in("internal/controller/toleration/controller", "interval"), in("internal/controller/toleration/controller", "retryAfter")},
 		"shortest toleration":  {in("internal/controller/toleration/decide", "shortestToleration")},

@@ -63,7 +63,7 @@ func TestCSM165_RequiredPodAffinity(t *testing.T) {
 		}}}
 	})
 	db.breakPath(ctx)
-	db.awaitEvent(ctx, "FailoverRefused", "RequiredPodAffinity: pod default/csm165-0 requires (podAffinity) to run on the node of pod default/csm165-mate-0")
+	db.awaitEvent(ctx, "FailoverRefused", "NowhereToGo: pod default/csm165-0 requires (podAffinity) to run on the node of pod default/csm165-mate-0")
 	db.wantUntouched(ctx)
 	mate.wantUntouched(ctx)
 }

@@ -8,9 +8,9 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -133,7 +133,7 @@ func (w *world) plugDisk() {
 
 func TestPodIsFencedTogetherWithThePodsThatItOwns(t *testing.T) {
 	for name, s := range map[string]setup{"detach": withDetach, "unpublish": withUnpublish, "network": withNetwork, "power": {}} {
-		for _, scope := range []failover.Scope{failover.ScopeOptIn, failover.ScopeAll} {
+		for _, scope := range []plan.Scope{plan.ScopeOptIn, plan.ScopeAll} {
 			t.Run(name+" "+string(scope), func(t *testing.T) {
 				s.commonFlags = []string{"--failover-scope=" + string(scope)}
 				play(t, s, func(w *world) {

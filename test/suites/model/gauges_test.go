@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -60,7 +60,7 @@ func (r *replica) reportedGauges() statusGauges {
 	g, in := statusGauges{}, report.Instance
 	g.countIf(in.Acting, "acting")
 	g.add(1, "failover_info{driver=%q,fence=%q,mode=%q,scope=%q}", in.Name, in.Fence, in.Mode, in.Scope)
-	halfOpen := in.Breaker.State == string(failover.BreakerHalfOpen)
+	halfOpen := in.Breaker.State == status.BreakerHalfOpen
 	g.countIf(halfOpen || in.Breaker.State == "open", "failover_breaker_open")
 	g.countIf(halfOpen, "failover_breaker_half_open")
 	g.add(len(in.Breaker.Failing), "failover_failing_nodes")
@@ -110,7 +110,7 @@ func TestGaugesAgreeWithStatus(t *testing.T) {
 		"only a class declares a fence": {setup{detachFence: true, noPower: true}, cutOne, []string{`fence="detach"`, `blocked="false"`, "held_nodes"}},
 		"there are two fences":          {setup{detachFence: true}, cutOne, []string{`fence="detach, power"`}},
 		"there is no fence":             {setup{noPower: true}, cutOne, []string{`fence="none"`, "unprotected_pods", "paging_pods"}},
-		"failover only observes":        {setup{mode: failover.ModeObserve}, cutOne, []string{`mode="observe"`, "NotEnforcing"}},
+		"failover only observes":        {setup{mode: plan.ModeObserve}, cutOne, []string{`mode="observe"`, "NotEnforcing"}},
 		"the power fence fails":         {setup{}, (*world).hangWithFailingOff, []string{`blocked="true"`, "overdue_waits"}},
 		"too many nodes fail":           {setup{}, func(w *world) { w.cut("n0", "n1", "n2") }, []string{"breaker_open"}},
 		"a path is lost":                {setup{}, func(w *world) { w.each((*machine).losePaths, "n1") }, []string{"held_nodes"}},

@@ -11,8 +11,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -165,9 +165,9 @@ func TestMissingRightIsReportedOnlyWhereAPodNeedsIt(t *testing.T) {
 	})
 }
 
-func onHetzner(mode failover.Mode) setup { return onHetznerWith(10, mode) }
+func onHetzner(mode plan.Mode) setup { return onHetznerWith(10, mode) }
 
-func onHetznerWith(nodes int, mode failover.Mode) setup {
+func onHetznerWith(nodes int, mode plan.Mode) setup {
 	file := requireProof + "devices:\n"
 	for i := range nodes {
 		file += fmt.Sprintf("- {node: n%d, agent: hetzner, parameters: {token: Canary7x, plug: %d}}\n", i, 100+i)
@@ -194,23 +194,23 @@ func (w *world) hangsAt(stuck action, node string) {
 // Hetzner allows a project 3,600 requests an hour, and the CSI driver needs them too.
 func TestNothingThatIsStuckUsesATenthOfAQuota(t *testing.T) {
 	for name, tc := range map[string]struct {
-		mode  failover.Mode
+		mode  plan.Mode
 		stick func(*world)
 	}{
-		"off": {failover.ModeEnforce, func(w *world) { w.hangsAt(actionOff, "n0"); w.hangsAt(actionOff, "n1"); w.cut("n0", "n1") }},
-		"on":  {failover.ModeEnforce, func(w *world) { w.hangsAt(actionOn, "n0"); w.cut("n0") }},
-		"a cordoned node that runs on": {failover.ModeEnforce, func(w *world) {
+		"off": {plan.ModeEnforce, func(w *world) { w.hangsAt(actionOff, "n0"); w.hangsAt(actionOff, "n1"); w.cut("n0", "n1") }},
+		"on":  {plan.ModeEnforce, func(w *world) { w.hangsAt(actionOn, "n0"); w.cut("n0") }},
+		"a cordoned node that runs on": {plan.ModeEnforce, func(w *world) {
 			w.editNode("n0", func(node *v1.Node) { node.Spec.Unschedulable = true })
 			w.cut("n0")
 		}},
-		"machines that are off in observe mode": {failover.ModeObserve, func(w *world) { w.each(w.powerOff, "n0", "n1", "n2", "n3") }},
-		"the checks": {failover.ModeObserve, func(w *world) {
+		"machines that are off in observe mode": {plan.ModeObserve, func(w *world) { w.each(w.powerOff, "n0", "n1", "n2", "n3") }},
+		"the checks": {plan.ModeObserve, func(w *world) {
 			w.do(func() {
 				for _, m := range w.machines {
 					w.devices[m.name] = refuses
 				}
 			})
-			w.writeFile("# check again\n" + onHetzner(failover.ModeObserve).file)
+			w.writeFile("# check again\n" + onHetzner(plan.ModeObserve).file)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -239,7 +239,7 @@ func (w *world) requestsDuring(run func()) (count int) {
 
 func TestNodesOfALargeClusterTakeTurnsInTheHourlyCheck(t *testing.T) {
 	const nodes = 45
-	play(t, onHetznerWith(nodes, failover.ModeObserve), func(w *world) {
+	play(t, onHetznerWith(nodes, plan.ModeObserve), func(w *world) {
 		wantAllChecked := func(when string) {
 			w.do(func() {
 				if checked := sets.New(w.calls...).Len(); checked != nodes {
@@ -256,7 +256,7 @@ func TestNodesOfALargeClusterTakeTurnsInTheHourlyCheck(t *testing.T) {
 			}
 		}
 		wantAllChecked("in two hours")
-		w.writeFile(strings.ReplaceAll(onHetznerWith(nodes, failover.ModeObserve).file, "Canary7x", "AnotherCanary7x"))
+		w.writeFile(strings.ReplaceAll(onHetznerWith(nodes, plan.ModeObserve).file, "Canary7x", "AnotherCanary7x"))
 		w.run(time.Minute)
 		wantAllChecked("with a new token")
 	})
@@ -264,7 +264,7 @@ func TestNodesOfALargeClusterTakeTurnsInTheHourlyCheck(t *testing.T) {
 
 // The reboots use up the share of the quota. Three machines are a mass failure, unless they are found off.
 func TestMachinesAreFoundOffSoonAfterManyHaveRebooted(t *testing.T) {
-	play(t, onHetznerWith(30, failover.ModeEnforce), func(w *world) {
+	play(t, onHetznerWith(30, plan.ModeEnforce), func(w *world) {
 		w.run(time.Minute)
 		w.each(func(m *machine) { m.bootTime = 2 * time.Minute; w.reboot(m) }, "n0", "n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8", "n9", "n10", "n11")
 		w.run(5 * time.Minute)
@@ -286,7 +286,7 @@ func (w *world) inDebt() {
 }
 
 func TestStuckMachineDoesNotDelayTheFenceOfAnother(t *testing.T) {
-	play(t, onHetzner(failover.ModeEnforce), func(w *world) {
+	play(t, onHetzner(plan.ModeEnforce), func(w *world) {
 		w.inDebt()
 		w.do(func() { w.devices["n1"] = failsOnce(actionOff, w.wiredTo("n1")) })
 		w.cut("n1")
@@ -295,10 +295,10 @@ func TestStuckMachineDoesNotDelayTheFenceOfAnother(t *testing.T) {
 }
 
 func TestWaitForTheQuotaIsShownAndStarvesNoCheck(t *testing.T) {
-	play(t, onHetzner(failover.ModeEnforce), func(w *world) {
+	play(t, onHetzner(plan.ModeEnforce), func(w *world) {
 		w.inDebt()
 		w.do(func() { w.devices["n2"] = failsOnce(actionStatus, w.wiredTo("n2")) })
-		w.writeFile("# check again\n" + onHetzner(failover.ModeEnforce).file)
+		w.writeFile("# check again\n" + onHetzner(plan.ModeEnforce).file)
 		w.run(time.Minute)
 		w.wantEvent("n2 PowerDeviceUnreachable")
 		if got := w.problem(status.PowerDeviceUnreachable); got != "" {
@@ -312,7 +312,7 @@ func TestWaitForTheQuotaIsShownAndStarvesNoCheck(t *testing.T) {
 }
 
 func TestMachineThatShutsDownBetweenTwoReadsOfAQuotaStaysOff(t *testing.T) {
-	s := onHetzner(failover.ModeEnforce)
+	s := onHetzner(plan.ModeEnforce)
 	s.file = "delay: 5m\n" + s.file
 	play(t, s, func(w *world) {
 		w.inDebt()

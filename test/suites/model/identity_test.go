@@ -10,8 +10,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -237,7 +237,7 @@ func TestSpareEntryOfAnotherMachineIsNeitherAskedNorStarted(t *testing.T) {
 
 func TestComparisonDoesNotEndAFailedTest(t *testing.T) {
 	s := onVMs(rightVMs, func(w *world) { w.devices["n4"] = pretends() })
-	s.mode = failover.ModeObserve
+	s.mode = plan.ModeObserve
 	play(t, s, func(w *world) {
 		w.drainForTest("n4")
 		for _, flag := range []string{"--reboot", "--reboot=false"} {

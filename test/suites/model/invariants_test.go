@@ -9,9 +9,9 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -255,7 +255,7 @@ func (w *world) noteWhetherGuarded() {
 	}
 
 	leads := w.leader != nil && !w.leader.dead && !w.eagerPlanner
-	enforces := cmp.Or(w.mode, failover.ModeEnforce) == failover.ModeEnforce
+	enforces := cmp.Or(w.mode, plan.ModeEnforce) == plan.ModeEnforce
 	hasOtherDrivers := slices.ContainsFunc(w.flags, func(flag string) bool {
 		return strings.HasPrefix(flag, "--drivers=") && !strings.Contains(flag, filesDriver)
 	})

@@ -125,7 +125,7 @@ func TestPodThatArrivesDuringAStallDelaysNoFenceAndLeavesBehindIt(t *testing.T) 
 		}, "n1")
 		w.await("the old pods run elsewhere", 200*time.Second, func() bool { return w.runsWell("db-1") && w.runsWell("db-10") })
 		w.await("the new pod runs elsewhere", 7*time.Minute, w.allRun)
-		if lost := w.eventsWith("HoldLost"); len(lost) > 0 {
+		if lost := w.eventsWith("keeps being removed"); len(lost) > 0 {
 			t.Errorf("events %q", lost)
 		}
 	})

@@ -132,7 +132,7 @@ func TestPodThatCannotAttachIsTreatedLikeOneThatCannotMount(t *testing.T) {
 				addPod(w)
 			})
 			w.run(20 * time.Minute)
-			w.wantMention(w.outageOf("db-new"), "MountsNowhere", "the array is busy")
+			w.wantMention(w.outageOf("db-new"), "MountNotMoved", "the array is busy")
 			w.wantOnlyEvictions(1)
 		})
 	})
@@ -169,8 +169,8 @@ func TestVolumeThatMountsNowhereIsTriedOnOneOtherNode(t *testing.T) {
 					w.do(func() { w.kill(0) })
 				}
 				w.wantOnlyEvictions(1)
-				w.wantEvent("db-new FailoverRefused", string(move.MountsNowhere), "bad option")
-				w.wantMention(w.status().Instance.Moves, string(move.MountsNowhere))
+				w.wantEvent("db-new FailoverRefused", string(move.MountNotMoved), "bad option")
+				w.wantMention(w.status().Instance.Moves, string(move.MountNotMoved))
 			})
 		})
 	}

@@ -9,8 +9,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -52,7 +52,7 @@ func TestMachineIsNotSwitchedOff(t *testing.T) {
 		scenario func(*world)
 		event    string
 	}{
-		"observe":   {setup: setup{mode: failover.ModeObserve}, scenario: func(w *world) { w.cut("n0") }},
+		"observe":   {setup: setup{mode: plan.ModeObserve}, scenario: func(w *world) { w.cut("n0") }},
 		"no device": {setup{file: "devices: []"}, func(w *world) { w.cut("n0") }, "no entry of --power-config"},
 		"cordoned":  {scenario: failThen(early, func(w *world) { w.editNode("n0", cordon) }), event: "Maintenance"},
 		"one pod has opted out": {scenario: failThen(early, func(w *world) {

@@ -7,6 +7,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -91,7 +92,7 @@ func TestOperatorThatHasNotOptedInIsForecastAndNamed(t *testing.T) {
 			fakeapi.Edit(w.api, namespace, "db-1", func(c *v1.PersistentVolumeClaim) { c.Labels = map[string]string{volume.ScopeKey: "enabled"} })
 		})
 		w.run(time.Second)
-		if got := w.forecast("db-1").DeadNode; got.Protected() || got.Reason != status.OperatorOnOneNode {
+		if got := w.forecast("db-1").DeadNode; got.Protected() || got.Reason != string(move.DependencyOnOneNode) || !strings.Contains(got.Message, "operator") {
 			t.Errorf("the forecast is %+v", got)
 		}
 		w.each(isolate, "n1")

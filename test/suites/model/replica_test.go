@@ -21,14 +21,14 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/cmd/ha-sidecar/app"
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/standin"
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -128,7 +128,7 @@ func (w *world) startLeader() {
 	r.leads.Store(true)
 	standIns := standin.FromContext(ctx)
 	standIns.IsLeader = r.leads.Load
-	args := []string{"--power-config=" + w.path, "--failover-mode=" + string(cmp.Or(w.mode, failover.ModeEnforce))}
+	args := []string{"--power-config=" + w.path, "--failover-mode=" + string(cmp.Or(w.mode, plan.ModeEnforce))}
 	if w.noPower {
 		args = args[1:]
 	}
@@ -145,7 +145,7 @@ func (w *world) startSidecar() {
 	r, ctx := w.newReplica()
 	w.besideDriver = r
 	r.start(ctx, w.program(false, "--csi-address="+driverSocket, "--controllers=*,-provisioner",
-		"--failover-mode="+string(cmp.Or(w.sidecarMode, failover.ModeEnforce)), "--fence="+string(cmp.Or(w.storageFence, classfence.None)),
+		"--failover-mode="+string(cmp.Or(w.sidecarMode, plan.ModeEnforce)), "--fence="+string(cmp.Or(w.storageFence, classfence.None)),
 		"--leader-election-lease-duration=25s", "--leader-election-renew-deadline=20s", "--leader-election-retry-period=9s"))
 }
 
@@ -188,7 +188,7 @@ func (w *world) command(interrupt time.Duration, args ...string) (output string,
 // runEagerFence uses powerfence as a library, with a planner that cannot be relied on.
 func (r *replica) runEagerFence(ctx context.Context) error {
 	client := kubernetes.NewForConfigOrDie(r.connect())
-	shared, leases := kube.NewInformers(client), must(kube.NewLeaseInformer(client))
+	shared, leases := kubecache.NewInformers(client), must(kubecache.NewLeaseInformer(client))
 	monitor := must(health.New(health.Config{Drivers: volume.ClusterDrivers(nil, nil), Client: client, Informers: shared, LeaseInformer: leases}))
 	cfg := powerfence.Config{
 		File: r.w.path, MaxFailingNodes: intstr.FromInt(maxFailing), Namespace: namespace, Planner: eagerPlanner{}, Heartbeats: monitor, IsLeader: r.leads.Load,
@@ -206,8 +206,14 @@ func (r *replica) runEagerFence(ctx context.Context) error {
 
 type eagerPlanner struct{}
 
-func (eagerPlanner) PowerOffs() []string       { return []string{"n0"} }
-func (eagerPlanner) HasPodsToMove(string) bool { return false }
+func (eagerPlanner) Plan() plan.Plan { return plan.Plan{} }
+
+func (eagerPlanner) NodesWithOrder(order plan.MachineOrder) []string {
+	if order != plan.SwitchMachineOff {
+		return nil
+	}
+	return []string{"n0"}
+}
 
 type eagerHeartbeats struct{ *health.Monitor }
 

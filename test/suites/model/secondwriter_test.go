@@ -9,7 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -102,7 +102,7 @@ func TestForecastWarnsOfASecondWriterThatCannotBePrevented(t *testing.T) {
 		setup   setup
 		prepare func(*world)
 	}{
-		"in observe":        {setup{noPower: true, mode: failover.ModeObserve}, func(*world) {}},
+		"in observe":        {setup{noPower: true, mode: plan.ModeObserve}, func(*world) {}},
 		"for other drivers": {setup{noPower: true, flags: []string{"--drivers=" + blockDriver}}, func(*world) {}},
 		"behind a firewall": {setup{noPower: true, rejectsProbes: true}, func(*world) {}},
 		"with no time to act": {setup{noPower: true}, func(w *world) {
@@ -127,7 +127,7 @@ func TestForecastWarnsOfASecondWriterThatCannotBePrevented(t *testing.T) {
 
 func TestTolerationsArePutBack(t *testing.T) {
 	observe := func(w *world) {
-		w.mode = failover.ModeObserve
+		w.mode = plan.ModeObserve
 		w.kill(20 * time.Second)
 	}
 	for name, change := range map[string]func(*world){
@@ -292,7 +292,7 @@ func TestPulledCordCostsAShareNoSecond(t *testing.T) {
 	for name, s := range map[string]setup{"a silent port": {noPower: true}, "a firewall that refuses": {noPower: true, rejectsProbes: true}} {
 		for _, withLeader := range []bool{false, true} {
 			observing := s
-			observing.mode = failover.ModeObserve
+			observing.mode = plan.ModeObserve
 			if got, alone := secondsDown(s, withLeader), secondsDown(observing, withLeader); got > alone {
 				t.Errorf("%s, a change of leader: %v: the pod is down for %d s, and for %d s with Kubernetes alone", name, withLeader, got, alone)
 			}

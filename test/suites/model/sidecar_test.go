@@ -6,8 +6,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
 
 // n1 has only a volume of the sidecar's driver.
@@ -65,7 +65,7 @@ func TestPowerFenceWaitsOnlyForASidecarThatMayFence(t *testing.T) {
 		waits bool
 	}{
 		"no fence":       {setup{}, false},
-		"off":            {setup{sidecarMode: failover.ModeOff, storageFence: classfence.Detach}, false},
+		"off":            {setup{sidecarMode: plan.ModeOff, storageFence: classfence.Detach}, false},
 		"states nothing": {setup{olderSidecar: true}, true},
 	} {
 		t.Run(name, func(t *testing.T) {

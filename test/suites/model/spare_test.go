@@ -81,7 +81,7 @@ func TestDaemonThatOptsOutSparesItsMachine(t *testing.T) {
 		w.cut("n0")
 		w.run(2 * time.Minute)
 		w.wantSwitched()
-		w.wantEvent("OptedOut", "ns/daemon")
+		w.wantEvent("NeighbourOptedOut", "ns/daemon")
 	})
 }
 

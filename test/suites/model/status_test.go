@@ -10,8 +10,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -22,7 +22,7 @@ func TestDevicesAreCheckedHourly(t *testing.T) {
 		w.editNode("n5", func(node *v1.Node) { node.Spec.ProviderID = "" })
 		w.powerOff(w.machine("n6"))
 	}
-	play(t, setup{nodes: 7, mode: failover.ModeObserve, file: oneDevice + "- {node: n99, agent: sh}", prepare: prepare}, func(w *world) {
+	play(t, setup{nodes: 7, mode: plan.ModeObserve, file: oneDevice + "- {node: n99, agent: sh}", prepare: prepare}, func(w *world) {
 		w.run(statusInterval - time.Minute)
 		for state, want := range map[string]float64{"ok": 1, "unreachable": 1, "reads-off": 1, "refused": 2, "no-device": 1, "unchecked": 1} {
 			w.wantGauge("ha_sidecar_power_nodes", want, state)
@@ -61,7 +61,7 @@ func TestDeviceThatReadARunningNodeAsOffIsNotUsedByTheNextLeader(t *testing.T) {
 func TestMachineThatStopsDuringTheCheckIsNoWrongDevice(t *testing.T) {
 	for name, restart := range map[string]func(*world, *machine){"it stays off": func(*world, *machine) {}, "it starts again": (*world).powerOn} {
 		t.Run(name, func(t *testing.T) {
-			play(t, setup{idle: true, mode: failover.ModeObserve}, func(w *world) {
+			play(t, setup{idle: true, mode: plan.ModeObserve}, func(w *world) {
 				m := w.machine("n0")
 				w.do(func() { w.powerOff(m); w.startLeader(); m.bootTime = time.Second })
 				w.run(3 * time.Second)

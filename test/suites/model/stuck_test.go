@@ -11,8 +11,8 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -104,12 +104,12 @@ func TestSuccessorsOptOutSparesAVolumeThatIsNotUnmounted(t *testing.T) {
 }
 
 func TestNextLeaderKnowsANodeThatWasDeletedWhileDown(t *testing.T) {
-	play(t, setup{mode: failover.ModeObserve}, func(w *world) {
+	play(t, setup{mode: plan.ModeObserve}, func(w *world) {
 		w.cut("n1")
 		w.run(monitorGrace + 5*time.Second)
 		w.do(func() { w.powerOff(w.machine("n1")); w.deleteNode(w.machine("n1")) })
 		w.run(2 * time.Second)
-		w.do(func() { w.mode = failover.ModeEnforce; w.kill(time.Second) })
+		w.do(func() { w.mode = plan.ModeEnforce; w.kill(time.Second) })
 		w.run(2 * time.Minute)
 		w.wantMention(w.status().Instance.Moves, "n1", "db-1")
 		w.wantEvent("--trust-node-deletion")
@@ -125,7 +125,7 @@ func TestNextLeaderOnlyReportsANodeThatWasDeletedWhileReady(t *testing.T) {
 		w.run(20 * time.Second)
 		w.do(func() { w.kill(time.Second) })
 		w.run(4 * time.Minute)
-		w.wantMention(w.status().Instance.Moves, "NodeMissing")
+		w.wantMention(w.status().Instance.Moves, "ObjectMissing")
 	})
 }
 

@@ -9,7 +9,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -186,7 +186,7 @@ func TestLeaderStartsTheMachineOfAnInterruptedTest(t *testing.T) {
 		setup   setup
 		machine string
 	}{
-		"the right machine": {setup{file: rightEntries, mode: failover.ModeObserve}, "n4"},
+		"the right machine": {setup{file: rightEntries, mode: plan.ModeObserve}, "n4"},
 		// n3 fails meanwhile, and its own entry would switch n4 off.
 		"another machine": {setup{file: swappedEntries}, "n3"},
 	} {

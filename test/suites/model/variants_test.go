@@ -10,9 +10,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -90,7 +90,7 @@ func playAlone(t *testing.T, s script) played {
 }
 
 func (p played) vary(name string, v variation) played {
-	isExpected := func(pod string) bool { return v.sidecar.sidecarMode != failover.ModeObserve && !p.down.Has(pod) }
+	isExpected := func(pod string) bool { return v.sidecar.sidecarMode != plan.ModeObserve && !p.down.Has(pod) }
 	return played{p.t, p.name + " + " + name, p.script, v.sidecar, p.script.play(p.t, v, isExpected)}
 }
 
@@ -138,8 +138,8 @@ func (p played) checkStatus(every time.Duration) {
 }
 
 var sidecars = map[string]setup{
-	"off":             {sidecar: true, sidecarMode: failover.ModeOff},
-	"observe":         {sidecar: true, sidecarMode: failover.ModeObserve, storageFence: classfence.Detach},
+	"off":             {sidecar: true, sidecarMode: plan.ModeOff},
+	"observe":         {sidecar: true, sidecarMode: plan.ModeObserve, storageFence: classfence.Detach},
 	"no fence":        {sidecar: true},
 	"unpublish fence": {sidecar: true, storageFence: classfence.Detach},
 	"network fence":   {sidecar: true, storageFence: classfence.Network},
@@ -149,7 +149,7 @@ var sidecars = map[string]setup{
 // checkSidecar adds a sidecar, and returns that variant.
 func (p played) checkSidecar(name string) played {
 	beside := p.vary("sidecar ("+name+")", variation{sidecar: sidecars[name]})
-	if beside.sidecar.sidecarMode != failover.ModeObserve {
+	if beside.sidecar.sidecarMode != plan.ModeObserve {
 		p.wantNone("not rescued", beside, sets.List(beside.down.Difference(p.down)))
 	}
 	p.wantNone("switched off past a limit", beside, beside.offs.aheadOf(p.offs, slack))
@@ -162,7 +162,7 @@ func (p played) checkSidecar(name string) played {
 }
 
 func (p played) fencesStorage() bool {
-	return p.sidecar.storageFence != "" && p.sidecar.sidecarMode != failover.ModeObserve
+	return p.sidecar.storageFence != "" && p.sidecar.sidecarMode != plan.ModeObserve
 }
 
 func (s script) countDead() (dead int) {

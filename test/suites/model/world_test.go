@@ -26,8 +26,8 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	clienttesting "k8s.io/client-go/testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -55,7 +55,7 @@ const (
 type setup struct {
 	nodes int
 	file  string
-	mode  failover.Mode
+	mode  plan.Mode
 	// flags are further ones for ha-sidecar cluster.
 	flags []string
 	// platform begins the provider IDs. It is "test" by default.
@@ -87,7 +87,7 @@ type setup struct {
 	sidecar      bool
 	storageFence classfence.Kind
 	// sidecarMode is enforce by default. With olderSidecar, its Lease has no statement.
-	sidecarMode  failover.Mode
+	sidecarMode  plan.Mode
 	olderSidecar bool
 	// detachFence declares that fence for blockDriver, and runs the vendor's attacher. noPower leaves out the power file.
 	detachFence, noPower bool

@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/klog/v2"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/csiprovisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/journal"
@@ -94,7 +94,7 @@ func (w *world) kill() {
 // run starts the parts of the process as cmd/ha-sidecar/app does.
 func (r *replica) run(ctx context.Context, conn *rest.Config) {
 	client, untyped := kubernetes.NewForConfigOrDie(conn), dynamic.NewForConfigOrDie(conn)
-	shared := kube.NewInformers(client)
+	shared := kubecache.NewInformers(client)
 	core, storage := shared.Core().V1(), shared.Storage().V1()
 	var p *csiprovisioner.Provisioner
 	yes := func() bool { return true }

@@ -66,7 +66,7 @@ func (c cluster) wantWarningOfAWebhookThatGuardsItself() {
 	remove, err := c.GuardPodDeletions(c.ctx)
 	c.must(err)
 	_, err = c.AwaitStatus(c.ctx, "that the webhook would keep the database on a dead node", func(s status.Status) bool {
-		return s.Protection.DeadNode.Blocked["WebhookOnOneNode"] > 0 && slices.Contains(rig.Findings(s), "WebhookOnOneNode")
+		return s.Protection.DeadNode.Blocked["DependencyOnOneNode"] > 0 && slices.Contains(rig.Findings(s), "WebhookOnOneNode")
 	})
 	c.must(err)
 	c.must(remove())

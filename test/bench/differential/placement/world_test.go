@@ -14,7 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/internal/plan/placement"
 )
 
@@ -431,7 +431,7 @@ func (w *world) successor(pod *v1.Pod) *v1.Pod {
 
 // cached is an object as it is in our caches.
 func cached[T runtime.Object](object T) T {
-	trimmed, err := kube.Trim(object.DeepCopyObject())
+	trimmed, err := kubecache.Trim(object.DeepCopyObject())
 	if err != nil {
 		panic(err)
 	}

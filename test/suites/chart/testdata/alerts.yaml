@@ -47,7 +47,7 @@
     - name: a stall, and then a move
       series:
         ha_sidecar_failover_answers{pod="a", action="wait", reason="Stalled"}: 1x3 stale
-        ha_sidecar_failover_answers{pod="a", action="move", reason="ConfirmedInaccessible"}: _ _ _ _ 1 1 stale
+        ha_sidecar_failover_answers{pod="a", action="move", reason="MayMove"}: _ _ _ _ 1 1 stale
         ha_sidecar_held_nodes{pod="a"}: 1x65 0x85
       firing: {6m: [], 11m: [], 125m: []}
     - name: the standby takes over
@@ -100,11 +100,11 @@
       firing: {9m: [], 11m: [HASidecarVolumeFailing], 20m: []}
     - name: a move is only observed, or stuck
       series:
-        ha_sidecar_failover_answers{pod="a", action="move", reason="ConfirmedInaccessible"}: 1x20
+        ha_sidecar_failover_answers{pod="a", action="move", reason="MayMove"}: 1x20
       firing: {11m: [HASidecarVolumeFailing]}
     - name: a move cannot help
       series:
-        ha_sidecar_failover_answers{pod="a", action="report", reason="DataLoss"}: 1x20
+        ha_sidecar_failover_answers{pod="a", action="report", reason="MoveCannotHelp"}: 1x20
       firing: {11m: [HASidecarVolumeFailing]}
     - name: the breaker stays open under a new leader
       series:

@@ -1,8 +1,0 @@
-//go:build !linux
-
-package powerfence
-
-import "os/exec"
-
-// runWithChildren only runs the agent here: the controller runs on Linux.
-func runWithChildren(cmd *exec.Cmd) error { return cmd.Run() }

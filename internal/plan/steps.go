@@ -1,0 +1,92 @@
+package plan
+
+import (
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+)
+
+// situation is what a step may read.
+type situation struct {
+	*clusterView
+	limiter *budget.Budget
+	// releasable are the held nodes whose holds may end early.
+	releasable []string
+}
+
+// step checks one thing about a move. It changes nothing.
+type step func(situation, *plannedMove) move.Findings
+
+// waitSteps ask whether the failure calls for a move yet.
+var waitSteps = []step{
+	checkStall,
+	checkRemounts,
+	checkPauses,
+	checkMaintenance,
+}
+
+// safetySteps ask whether the move is safe, and helps.
+var safetySteps = []step{
+	checkVolumes,
+	noteMachineOff,
+	checkStayingPods,
+	checkLeavingPods,
+	checkLeftover,
+	whileAllowed(noteUnchecked),
+}
+
+// harmSteps ask whether the pods would lose more by the move than by waiting, judged by the pods on other nodes.
+var harmSteps = []step{
+	checkOrdinals,
+	whileAllowed(checkNetworkVeto),
+}
+
+// limitSteps ask whether the move may begin now.
+var limitSteps = []step{
+	ask((*budget.Budget).CheckBreaker),
+	checkHoldOff,
+	whileAllowed(checkTrialIsHarmless),
+	whileAllowed(checkHeldDestinations),
+	whileAllowed(checkHeldNodes),
+	whileAllowed(checkLastNode),
+	checkOverdueNodes,
+	ask((*budget.Budget).CheckBackoff),
+	ask((*budget.Budget).CheckRate),
+}
+
+// checkHoldOff exempts the pods of a failed node, if this process has observed the nodes as a standby. The power fence
+// has no such exemption, because a standby has neither checked nor read the power devices.
+func checkHoldOff(s situation, m *plannedMove) move.Findings {
+	knowsNodes := s.Policy.StandbySkipsHoldOff && s.Evidence.SinceStandby
+	if knowsNodes && m.node.state.Failed() {
+		return nil
+	}
+	return s.limiter.CheckHoldOff(m.request)
+}
+
+// ask makes a step of the check of one limit.
+func ask(check func(*budget.Budget, budget.Request) move.Findings) step {
+	return func(s situation, m *plannedMove) move.Findings { return check(s.limiter, m.request) }
+}
+
+// whileAllowed skips a step once an earlier one has objected. The other steps always run, so that a user learns
+// of all obstacles at once.
+func whileAllowed(check step) step {
+	return func(s situation, m *plannedMove) move.Findings {
+		if !m.isAllowed() {
+			return nil
+		}
+		return check(s, m)
+	}
+}
+
+// because returns one finding. An empty detail stands for the meaning in the table of reasons.
+func because(reason move.Reason, detail string) move.Findings {
+	return move.Findings{{Reason: reason, Detail: detail}}
+}
+
+// becauseUntil returns one finding that may expire at a time.
+func becauseUntil(reason move.Reason, until time.Time, detail string) move.Findings {
+	return move.Findings{{Reason: reason, Detail: detail, Until: until}}
+}
