@@ -55,8 +55,9 @@ func (l *Leases) evaluatePorts(now time.Time) (e volume.NodeEvidence, mayFailEar
 		late := seen.isLate(now)
 		anyLate = anyLate || late
 
-		// A node that renews its Lease works, so it is a firewall that drops the probes.
-		if filtered && !late {
+		// A node that renews its Lease works, so it is a firewall that drops the probes. But if its machine has been read
+		// as off since, that renewal was its last, and has only arrived late.
+		if filtered && !late && !seen.readsOff {
 			e.Filtered = append(e.Filtered, name)
 			continue
 		}

@@ -2,6 +2,7 @@ package nodestate
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 )
@@ -44,6 +45,30 @@ func TestProbeFromBeforeATakeoverMakesNoPortFiltered(t *testing.T) {
 	l.recordProbes(now.Add(-time.Second), []string{"n"}, []probeResult{portSilent})
 	if l.isFiltered("n") {
 		t.Error("a node that has never renewed its Lease counts as filtered")
+	}
+}
+
+// A machine's last renewal may arrive after its first missed probe. The plan must learn of whatever reading makes the
+// node fail early, or it would have the machine switched.
+func TestMachineThatReadsOffIsNotTakenForFiltered(t *testing.T) {
+	now := time.Now()
+	for name, tc := range map[string]struct {
+		renewedAgo         time.Duration
+		readsOff, filtered bool
+	}{
+		"renewed after the missed probe, and reads off": {time.Second, true, false},
+		"the same with a late Lease":                    {15 * time.Second, true, false},
+		"renewed before it, and reads off":              {25 * time.Second, true, false},
+		"renewed after it, and reads on":                {time.Second, false, true},
+	} {
+		l := NewLeases(Config{})
+		l.seen["n"] = observation{at: now.Add(-tc.renewedAgo), renewed: true, lateAfter: 12 * time.Second, readsOff: tc.readsOff}
+		l.ports["n"] = port{probedAt: now, missedSince: now.Add(-20 * time.Second)}
+
+		e, _ := l.evaluatePorts(now)
+		if slices.Contains(e.ReadsOff, "n") != l.seemsOff("n", now) || slices.Contains(e.Filtered, "n") != tc.filtered {
+			t.Errorf("%s: %+v", name, e)
+		}
 	}
 }
 
