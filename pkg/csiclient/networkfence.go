@@ -38,8 +38,8 @@ const (
 	typeNetworkFence  = 1
 )
 
-// FenceNetwork blocks all access from cidrs to the storage cluster that the parameters name. Errors are
-// *CallError, and leave the state of the fence unknown.
+// FenceNetwork blocks all access from cidrs to the storage cluster that the parameters name. After an
+// error the state of the fence is unknown.
 func (c *Client) FenceNetwork(ctx context.Context, cidrs []string, parameters, secrets map[string]string) error {
 	return c.callFence(ctx, csiaddons.FenceMethod, methodFence, cidrs, parameters, secrets)
 }

@@ -19,6 +19,7 @@ import (
 // Action is what an agent is asked for. There is no reboot: the new boot would start the old pods.
 type Action string
 
+// The actions of an agent.
 const (
 	ActionOff    Action = "off"
 	ActionOn     Action = "on"
@@ -48,6 +49,7 @@ var (
 // ErrReadsOff if it is off.
 type AgentFunc func(ctx context.Context, d Device, a Action) error
 
+// RunAgent is AskAgent for a caller that needs no report.
 func RunAgent(ctx context.Context, d Device, a Action) error {
 	_, err := AskAgent(ctx, d, a)
 	return err

@@ -25,6 +25,7 @@ func findPlatform(name string) *agentspec.Platform {
 	return &platform
 }
 
+// IsBuiltIn reports whether the agent is one of ha-sidecar's own, which can also identify its machine.
 func (d Device) IsBuiltIn() bool { return d.Platform != nil }
 
 // IsBuiltIn reports whether the method has a built-in agent. It then has one device, since such an agent is no outlet.

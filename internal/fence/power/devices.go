@@ -79,6 +79,7 @@ func (d Device) pairs(include func(canonicalName string) bool) string {
 	return strings.Join(pairs, "\n")
 }
 
+// Equal reports whether two devices would be called in the same way.
 func (d Device) Equal(other Device) bool {
 	return d.agent == other.agent && maps.Equal(d.Parameters, other.Parameters)
 }

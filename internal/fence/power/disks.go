@@ -19,7 +19,7 @@ const (
 	disksExpendable localDisks = "expendable"
 )
 
-// ErasesDisks reports whether the device's "off" loses data that the operator has not given up.
+// erasesDisks reports whether the device's "off" loses data that the operator has not given up.
 func (d Device) erasesDisks(node *v1.Node) bool {
 	switch {
 	case catalog.GroupOf(node).TerminatesStopped:
@@ -36,6 +36,7 @@ func (d Device) erasesDisks(node *v1.Node) bool {
 	}
 }
 
+// ErasesDisks reports whether any device of the node loses data when it switches the machine off.
 func (f *File) ErasesDisks(node *v1.Node) bool {
 	return slices.ContainsFunc(f.DevicesOf(node), func(d Device) bool { return d.erasesDisks(node) })
 }

@@ -73,6 +73,7 @@ func NeedsLargerImage(content []byte) bool {
 	return slices.ContainsFunc(devices, func(d Device) bool { return !d.IsBuiltIn() })
 }
 
+// ReadFile reads and checks a power file.
 func ReadFile(path string) (*File, error) { return RereadFile(path, nil) }
 
 // RereadFile returns last, which may be nil, if the content is still the same.
@@ -108,6 +109,7 @@ func readContent(path string) ([]byte, error) {
 	return content, err
 }
 
+// ParseFile checks the content of a power file.
 func ParseFile(content []byte) (*File, error) { return new(File).parse(content) }
 
 func (f *File) parse(content []byte) (*File, error) {

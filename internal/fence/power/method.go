@@ -28,6 +28,7 @@ func MethodsOf(devices []Device) (methods []Method) {
 	return methods
 }
 
+// IsOutlets reports whether the method switches the machine's outlets, and not the machine itself.
 func (m Method) IsOutlets() bool { return m[0].Outlet }
 
 // String names the method in events.
@@ -114,4 +115,5 @@ func (call AgentFunc) VerifyOff(ctx context.Context, m Method, witnesses []Devic
 	return nil
 }
 
+// IsReadsOff reports whether a status call has answered that the machine is off.
 func IsReadsOff(err error) bool { return errors.Is(err, ErrReadsOff) }
