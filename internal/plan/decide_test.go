@@ -130,7 +130,7 @@ func TestRules(t *testing.T) {
 
 		// Failures that a move does not fix.
 		{"inaccessible everywhere as well", []string{"verdict data everywhere"}, move.Refuses, []move.Reason{move.VolumeUnusable}},
-		{"perhaps inaccessible everywhere", []string{"verdict data everywhere unconfirmed"}, move.Delays, []move.Reason{move.Unconfirmed}},
+		{"perhaps inaccessible everywhere", []string{"verdict data everywhere unconfirmed"}, move.Delays, []move.Reason{move.MaybeEverywhere}},
 		{"data lost as well", []string{"verdict data everywhere state=DataLoss"}, move.Refuses, []move.Reason{move.VolumeUnusable}},
 		{"degraded as well", []string{"verdict data everywhere state=Degraded"}, move.Permits, nil},
 		{"healthy from the controller", []string{"verdict data everywhere state=Healthy"}, move.Permits, nil},

@@ -214,7 +214,8 @@ func placeTogether(c *clusterView, n *nodePlan, outcomes map[*v1.Pod]outcome) {
 		case to != "":
 			planned = append(planned, placement.Move{Pod: p.pod, To: to})
 		case podGroup{p}.leavesForNewNode(c, n):
-			outcomes[p.pod] = outcome{result: status.Delayed, way: outcomes[p.pod].way, why: move.Finding{Reason: move.NeedsNewNode}}
+			why := move.Finding{Reason: move.AwaitingNode, Detail: "no other node can run the pod, but a new node like the failed one could"}
+			outcomes[p.pod] = outcome{result: status.Delayed, way: outcomes[p.pod].way, why: why}
 		default:
 			outcomes[p.pod] = blockedBy(move.Finding{Reason: move.NowhereToGo, Remedy: "add capacity for the pods of one node", Detail: fmt.Sprintf(
 				"pod %s would be deleted, but no node can run it beside the other pods that leave node %s", move.PodName(p.pod), n.name)})

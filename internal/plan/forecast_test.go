@@ -163,7 +163,7 @@ func TestForecastIsTheNextDecision(t *testing.T) {
 			o := in.OutcomeOf(p)
 			counts[string(o.Result)]++
 			// These are about the successor, and not about the deletion.
-			lacksNode := strings.Contains(o.Message, "would be deleted, but no node") || o.Reason == string(move.NeedsNewNode)
+			lacksNode := strings.Contains(o.Message, "would be deleted, but no node") || o.Reason == string(move.AwaitingNode)
 			// A pod that may not stop is evicted all the same, now or after a delay.
 			isDelayed := slices.ContainsFunc(d.Answers, func(a plantest.Answer) bool {
 				return a.Action == move.Delays && slices.ContainsFunc(a.Closure.Pods, func(pod *v1.Pod) bool { return pod.Name == p.Name })

@@ -21,8 +21,9 @@ type plannedMove struct {
 
 	// findings are the results of the checks so far. The move may begin if none of them objects.
 	findings move.Findings
-	// repeats is true if an earlier move of this plan has the same first pod. A closure of pods that stay grows as more
-	// pods turn out to have nowhere to go, and is then planned again. Only the first of these moves stands for the pods.
+	// repeats is true if an earlier move of this plan has the same id. Pods that cannot leave have a move too, which is
+	// refused and says why. Its closure grows as more pods turn out to have nowhere to go, and is then planned again. The
+	// Plan shows only the first of these moves, so that hacontroller and status get each pod once.
 	repeats bool
 	// ordersFence is true if the move has passed all checks, and waits only for its machine to be off.
 	ordersFence bool

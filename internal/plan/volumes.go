@@ -123,7 +123,7 @@ func checkUsable(c *clusterView, vol *member) (findings move.Findings) {
 		if everywhere.Confirmed {
 			findings = because(move.VolumeUnusable, inaccessible)
 		} else {
-			findings = move.Findings{{Reason: move.Unconfirmed, Detail: inaccessible + ", which is not confirmed yet", Remedy: "if this lasts, check the storage system"}}
+			findings = because(move.MaybeEverywhere, inaccessible+", which is not confirmed yet")
 		}
 	}
 

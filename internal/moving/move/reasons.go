@@ -30,7 +30,6 @@ const (
 	LocalVolume          Reason = "LocalVolume"
 	NowhereToGo          Reason = "NowhereToGo"
 	ToleratesHold        Reason = "ToleratesHold"
-	NeedsNewNode         Reason = "NeedsNewNode"
 	DestinationUnchecked Reason = "DestinationUnchecked"
 	UnorderedMounts      Reason = "UnorderedMounts"
 	SecondWriter         Reason = "SecondWriter"
@@ -69,6 +68,7 @@ const (
 // The reasons that delay a move, the end of a hold, or a fence. waits.go says what each means, and how it ends.
 const (
 	Unconfirmed         Reason = "Unconfirmed"
+	MaybeEverywhere     Reason = "MaybeEverywhere"
 	Stalled             Reason = "Stalled"
 	MountFails          Reason = "MountFails"
 	MountMoveDelayed    Reason = "MountMoveDelayed"

@@ -119,7 +119,6 @@ var rows = slices.Concat(waits, []Row{
 	{Reason: LocalVolume, Effect: Refuses, Meaning: "a volume of the pod is on the disks of its dead node", Remedy: "repair the node"},
 	{Reason: NowhereToGo, Effect: Refuses, Action: AddNode, Meaning: "no other node can run the pod", Remedy: "add, uncordon or repair a node that fits the pod and reaches its volumes"},
 	{Reason: ToleratesHold, Effect: Refuses, Meaning: "the pod tolerates the hold, so its successor could be scheduled to the failed node", Remedy: "limit the pod's tolerations to the keys that it needs"},
-	{Reason: NeedsNewNode, Effect: Permits, Meaning: "no other node can run the pod, but a new node like the failed one could"},
 	{Reason: DestinationUnchecked, Effect: Permits, Meaning: "the pod has scheduling constraints that ha-sidecar cannot check"},
 
 	// The way.

@@ -33,6 +33,7 @@ func endsAfter(setBy, then string) Deadline {
 var waits = []Row{
 	// The failure.
 	{Reason: Unconfirmed, Effect: Delays, Deadline: problemAfter(2 * time.Minute), Meaning: "the failure is not confirmed yet", Remedy: "if this lasts, check the node and its node monitor"},
+	{Reason: MaybeEverywhere, Effect: Delays, Deadline: problemAfter(2 * time.Minute), Meaning: "the volume may be inaccessible from every node, which is not confirmed yet", Remedy: "if this lasts, check the storage system"},
 	{Reason: Stalled, Effect: Delays, Deadline: endsAfter("ha-sidecar.io/stall-timeout, 2m by default", "the pod is moved"), EventAtOnce: true, Meaning: "I/O hangs without an error, which the storage may ride out", Remedy: "annotation ha-sidecar.io/stall-timeout on the pod or StorageClass changes this wait"},
 	{
 		Reason: MountFails, Effect: Delays, Deadline: problemAfter(5 * time.Minute), Action: DeletePod,
