@@ -258,7 +258,7 @@ func (s setup) overrideBudgets() status.Next {
 		return status.Next{}
 	}
 
-	return s.set("A disruption budget would keep pod "+s.ownPods[i].Namespace+"/"+s.ownPods[i].Name+" on a node that has lost its volume. Relax that budget, "+
+	return s.set("A disruption budget would keep pod "+s.ownPods[i].Namespace+"/"+s.ownPods[i].Name+" on a node that has lost its volume. Relax that budget, and keep only one if there are several; "+
 		"or let ha-sidecar stop any pod that has lost its volume, whatever its budget says.", "failover.overridePDB=true")
 }
 

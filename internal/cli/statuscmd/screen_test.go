@@ -278,3 +278,15 @@ func TestLongListsAreShortenedUnlessWide(t *testing.T) {
 	}
 	run(t, "status -o wide").want(t, exitUnprotected, "volume item-6 (all nodes)", "claim shop/item-6", "OptedOut (lost path, hang): 1 pod", "!more")
 }
+
+func TestPodsWithOneReasonAndDifferentRemediesAreListedApart(t *testing.T) {
+	blocked := func(name string, reason move.Reason, remedy string) status.Pod {
+		return status.Pod{Name: name, DeadNode: status.Outcome{Result: status.Blocked, Reason: string(reason), Remedy: remedy}}
+	}
+	for _, reason := range []move.Reason{move.DependencyOnOneNode, move.NowhereToGo, move.InconsistentObjects} {
+		groups := groupBlocked([]status.Pod{blocked("a", reason, "do this"), blocked("b", reason, "do that"), blocked("c", reason, "do this")})
+		if len(groups) != 2 || groups[0].example.Remedy != "do this" || groups[1].example.Remedy != "do that" {
+			t.Errorf("%s: the groups are %+v", reason, groups)
+		}
+	}
+}

@@ -152,8 +152,14 @@ func (sc screen) obstacle(reason string) string {
 type cause struct {
 	reason string
 	color  style
-	// remedy sets apart the pods whose StorageClasses each need a fence.
+	// remedy is set for the reasons in remedyVaries.
 	remedy string
+}
+
+// remedyVaries lists the reasons whose pods may need different steps, such as one for each StorageClass or webhook.
+var remedyVaries = []move.Reason{
+	move.NoFence, move.FenceUnproven, move.NowhereToGo, move.InconsistentObjects, move.DisruptionBudget,
+	move.DependencyOnOneNode, move.DependencyDown,
 }
 
 // causeOf returns why a pod is not protected in one forecast. ok is false if enforce would protect it, and it is in no
@@ -175,7 +181,7 @@ func causeOf(p status.Pod, forecast int) (_ cause, ok bool) {
 	if isLeftOut(p) {
 		c.color = normal
 	}
-	if o.Reason == string(move.NoFence) {
+	if slices.Contains(remedyVaries, move.Reason(o.Reason)) {
 		c.remedy = o.Remedy
 	}
 	return c, true

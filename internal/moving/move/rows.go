@@ -117,7 +117,7 @@ var rows = slices.Concat(waits, []Row{
 	},
 	{Reason: SharedVolume, Effect: Refuses, EndsIfOff: true, Meaning: "the pod shares a volume that only one node may write with a pod that stays", Remedy: "see the events of that pod"},
 	{Reason: LocalVolume, Effect: Refuses, Meaning: "a volume of the pod is on the disks of its dead node", Remedy: "repair the node"},
-	{Reason: NowhereToGo, Effect: Refuses, Action: AddNode, Meaning: "no other node can run the pod", Remedy: "add, uncordon or repair a node that fits the pod and reaches its volumes"},
+	{Reason: NowhereToGo, Effect: Refuses, Action: AddNode, Meaning: "no other node can run the pod, by its resources, its volumes or its affinity", Remedy: "add, uncordon or repair a node that fits the pod and reaches its volumes"},
 	{Reason: ToleratesHold, Effect: Refuses, Meaning: "the pod tolerates the hold, so its successor could be scheduled to the failed node", Remedy: "limit the pod's tolerations to the keys that it needs"},
 	{Reason: DestinationUnchecked, Effect: Permits, Meaning: "the pod has scheduling constraints that ha-sidecar cannot check"},
 
@@ -215,14 +215,14 @@ var rows = slices.Concat(waits, []Row{
 	{Reason: MissingPermission, Effect: Refuses, Meaning: "ha-sidecar lacks a right that the move needs", Remedy: "upgrade the chart, or copy the roles from deploy/kubernetes"},
 
 	// Objects that are missing or disagree.
-	{Reason: InconsistentObjects, Effect: Refuses, Meaning: "the objects do not show which pods and attachments the move would affect", Remedy: "correct the objects that the message names"},
+	{Reason: InconsistentObjects, Effect: Refuses, Meaning: "the objects do not show which pods and attachments the move would affect", Remedy: "correct the objects that kubectl ha-sidecar status names"},
 
 	// A move that is under way.
 	{
 		Reason: DisruptionBudget, Effect: Refuses, Action: DeletePod,
 		Meaning:    "a disruption budget does not allow the eviction, or several select the pod",
 		Remedy:     deletePod,
-		Prevention: "set --override-pdb (failover.overridePDB in the chart); or, unless an operator owns it, relax the budget or give it unhealthyPodEvictionPolicy: AlwaysAllow",
+		Prevention: "set --override-pdb (failover.overridePDB in the chart); or, unless an operator owns it, relax the budget or give it unhealthyPodEvictionPolicy: AlwaysAllow; of several budgets, keep one",
 	},
 	{
 		Reason: EvictionWebhook, Effect: Refuses, Action: DeletePod,
