@@ -148,6 +148,9 @@ func TestRules(t *testing.T) {
 		{"unclaimed", []string{"volume data unclaimed"}, move.Refuses, []move.Reason{move.InconsistentObjects}},
 		{"two volumes with one handle (D15)", []string{"volume alias handle=h-data"}, move.Refuses, []move.Reason{move.InconsistentObjects}},
 
+		{"that hides no lack of a node", []string{
+			"volume alias handle=h-data", "pod db-0 on=n1 uses=data selector=kubernetes.io/hostname=n1",
+		}, move.Refuses, []move.Reason{move.InconsistentObjects, move.NowhereToGo}},
 		{"a volume of the closure shares its handle", []string{
 			"volume logs", "volume alias handle=h-logs", "pod db-0 on=n1 uses=data,logs", "attached logs n1",
 		}, move.Refuses, []move.Reason{move.InconsistentObjects}},

@@ -173,7 +173,7 @@ func noteMachineOff(_ situation, m *plannedMove) move.Findings {
 
 // checkStayingPods explains why pods stay. Those that keep others come first, so that the primary reason is the cause.
 func checkStayingPods(s situation, m *plannedMove) move.Findings {
-	inconsistent := slices.ContainsFunc(m.findings, func(f move.Finding) bool { return f.Reason == move.InconsistentObjects })
+	misbound := slices.ContainsFunc(m.findings, func(f move.Finding) bool { return f.Remedy == bindAgain })
 
 	var causes, kept move.Findings
 	for _, p := range m.pods {
@@ -183,7 +183,7 @@ func checkStayingPods(s situation, m *plannedMove) move.Findings {
 
 		// No pod fits anywhere before its claims are in order, so that would only hide the cause.
 		reason := p.objection.Reason
-		if reason == move.NowhereToGo && inconsistent {
+		if reason == move.NowhereToGo && misbound {
 			continue
 		}
 
