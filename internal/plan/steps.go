@@ -55,8 +55,9 @@ var limitSteps = []step{
 	ask((*budget.Budget).CheckRate),
 }
 
-// checkHoldOff exempts the pods of a failed node, if this process has observed the nodes as a standby. The power fence
-// has no such exemption, because a standby has neither checked nor read the power devices.
+// checkHoldOff makes a new leader watch the cluster before it acts. It exempts the pods of a failed node, if this process
+// has watched the nodes as a standby; volumes are checked only by a leader. The power fence has no such exemption, because
+// a standby has neither checked nor read the power devices.
 func checkHoldOff(s situation, m *plannedMove) move.Findings {
 	knowsNodes := s.Policy.StandbySkipsHoldOff && s.Evidence.SinceStandby
 	if knowsNodes && m.node.state.Failed() {
@@ -70,8 +71,8 @@ func ask(check func(*budget.Budget, budget.Request) move.Findings) step {
 	return func(s situation, m *plannedMove) move.Findings { return check(s.limiter, m.request) }
 }
 
-// whileAllowed skips a step once an earlier one has objected. The other steps always run, so that a user learns
-// of all obstacles at once.
+// whileAllowed skips a step once an earlier one has delayed or refused the move. It is for steps that search the cluster,
+// or whose answer assumes that the move begins now. The others always run, so that a user learns of all obstacles at once.
 func whileAllowed(check step) step {
 	return func(s situation, m *plannedMove) move.Findings {
 		if !m.isAllowed() {

@@ -158,7 +158,7 @@ func (l *Leases) NoteReadsOff(name string, renewTime time.Time, off bool) {
 func (l *Leases) seemsOff(name string, now time.Time) bool {
 	seen := l.seen[name]
 
-	// A machine that answers is on, whatever a device has read.
+	// A machine that answers is on, whatever a device has read. A port that was never probed has not answered.
 	if l.ports[name].answers() {
 		return false
 	}
