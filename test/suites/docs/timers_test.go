@@ -145,11 +145,12 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		return d
 	}
 	const node, power, outage = "internal/node/nodestate/", "internal/controller/powerfence/", "internal/report/outage/"
+	const planner, devices = "internal/plan/", "internal/fence/power/"
 	late, overdue := in(node+"leases", "seen.lateAfter"), in(node+"leases", "seen.grace")
 	count := func(file, name string) int { return int(in(file, name)) }
 	confirm, perPod := flag("health-confirm-after"), time.Duration(count("pkg/hacontroller/podname", "failingRequests"))*in("pkg/hacontroller/podname", "requestInterval")
 	aws, _ := agentspec.Lookup(agentspec.AWS)
-	recovery := 3*in(power+"file", "defaultTimeout") + in(power+"prove", "controlPlaneRecovers") + in(node+"live", "kubeletDefault") + 3*in(power+"reconcile", "requestTimeout")
+	recovery := 3*in(devices+"file", "defaultTimeout") + in(power+"prove", "controlPlaneRecovers") + in(node+"live", "kubeletDefault") + 3*in(power+"reconcile", "requestTimeout")
 	return map[string][]time.Duration{
 		"late Lease":           {late},
 		"overdue Lease":        {overdue},
@@ -166,15 +167,15 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"repair time":          {in("internal/base/catalog/drivers", "RepairsWithin")},
 		"backend blame":        {in("internal/controller/health/backends", "podFailsWithin")},
 		"report lifetime":      {in("internal/controller/health/nodereports", "reportGrace"), in("internal/controller/health/nodereports", "stallGrace")},
-		"stall timeout":        {in("internal/controller/failover/stall", "defaultStallTimeout")},
+		"stall timeout":        {in(planner+"stall", "defaultStallTimeout")},
 		"failing mount":        {confirm * time.Duration(count("internal/controller/health/mountevents", "mountFailureFactor")), confirm * time.Duration(count("internal/controller/health/mountevents", "slowMountFactor"))},
 		"release timeout":      {health.UnmountTimeout, health.NotReadyUnmountTimeout},
 		"hold-off":             {flag("hold-off")},
 		"probe wait":           {in("internal/moving/move/ordinals", "probesShowWithin")},
 		"eviction deadline":    {flag("evict-deadline")},
 		"eviction grace":       {flag("evict-grace-max")},
-		"unmount grace":        {in("internal/controller/failover/leftover", "idleGrace"), in("internal/controller/failover/leftover", "flushGrace")},
-		"destination wait":     {in("internal/controller/failover/destination", "overdueWait")},
+		"unmount grace":        {in(planner+"leftover", "idleGrace"), in(planner+"leftover", "flushGrace")},
+		"destination wait":     {in(planner+"destination", "overdueWait")},
 		"eviction wait":        {in("pkg/hacontroller/podname", "deletionTimeout"), perPod},
 		"step-down time":       {move.StepDownTime},
 		"replacement delay":    {replacer.NoProgressTimeout},
@@ -186,21 +187,21 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"trial timeout":        {in("internal/moving/budget/trials", "TrialTimeout")},
 		"return wait":          {in("internal/moving/budget/breaker", "ReturnWithin")},
 		"failures together":    {in("internal/moving/budget/waves", "Together"), in("internal/moving/budget/waves", "togetherWithDead")},
-		"stall window":         {in("internal/controller/failover/config", "StormWindow")},
+		"stall window":         {in(planner+"policy", "StormWindow")},
 		"workload backoff":     {flag("workload-backoff-initial"), flag("workload-backoff-max")},
-		"fence timeout":        {in("cmd/ha-sidecar/app/detachfence", "timeout"), in("cmd/ha-sidecar/app/addonsfence", "timeout")},
+		"fence timeout":        {in("cmd/ha-sidecar/app/detachfence", "f.Patience"), in("cmd/ha-sidecar/app/networkfence", "f.Patience")},
 		"last fence call":      {in("pkg/hacontroller/fence", "offFenceWait")},
 		"fence retry":          {in("pkg/hacontroller/fence", "fenceRetryBase"), in("pkg/hacontroller/fence", "fenceRetryMax")},
 		"policy wait":          {in("internal/fence/detachfence/closenode", "policyWait")},
 		"result refresh":       {in("internal/fence/classfence/proofs", "readInterval"), in(power+"controller", "reloadInterval")},
-		"agent timeout":        {in(power+"file", "defaultTimeout"), aws.Timeout},
+		"agent timeout":        {in(devices+"file", "defaultTimeout"), aws.Timeout},
 		"boot time":            {in(node+"shutdown", "BootTime")},
 		"detach wait":          {in(power+"empty", "detachTimeout")},
 		"pod removal wait":     {in(power+"empty", "evictionTimeout"), in(power+"empty", "evictionTimeoutPerPod")},
 		"power reading":        {in(power+"cordon", "readInterval"), in(power+"on", "startCheckInterval")},
 		"device check":         {in(power+"check", "statusInterval"), in(power+"check", "recheckMin"), in(power+"check", "recheckMax")},
-		"first login":          {in(power+"logins", "firstLoginWait")},
-		"login pause":          {in(power+"logins", "slipPause"), in(power+"logins", "refusedPause")},
+		"first login":          {in(devices+"logins", "firstLoginWait")},
+		"login pause":          {in(devices+"logins", "slipPause"), in(devices+"logins", "refusedPause")},
 		"login timeout":        {in("agents/internal/proxmox/login", "slotTimeout")},
 		"quota grace":          {in(power+"quotas", "stuckAfter")},
 		"test recovery":        {recovery.Round(time.Minute)},
