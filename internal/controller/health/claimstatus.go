@@ -203,7 +203,7 @@ func upToDate(status *v1.VolumeHealthStatus, conditions []v1.VolumeHealthConditi
 	if status == nil {
 		return len(conditions) == 0
 	}
-	return sameConditions(status.HealthConditions, conditions)
+	return sameConditions(faultsIn(status.HealthConditions), conditions)
 }
 
 // sameConditions compares by status and reason, as the API server does. It ignores order and messages,

@@ -19,7 +19,7 @@ func (m *Monitor) restore(ctx context.Context, now time.Time) {
 	for name, handle := range m.volumes.handles {
 		key := volume.Key{Handle: handle}
 		claim := m.listers.claimOf(name)
-		hasConditions := claim != nil && claim.Status.HealthStatus != nil && len(claim.Status.HealthStatus.HealthConditions) > 0
+		hasConditions := claim != nil && claim.Status.HealthStatus != nil && len(faultsIn(claim.Status.HealthStatus.HealthConditions)) > 0
 
 		// Only a sweep ends such conditions, so without a Sweeper the verdict would stay for ever.
 		if m.cfg.Sweeper == nil || !hasConditions {

@@ -121,9 +121,20 @@ func isEphemeral(pod *v1.Pod, name string) bool {
 	})
 }
 
+// Kubernetes 1.37 says that all is well by an empty list, and 1.38 by a condition with one of these statuses.
+const (
+	volumeHealthy  v1.VolumeHealthStatusType         = "Healthy"
+	storageHealthy storagev1.StorageHealthStatusType = "StorageHealthy"
+)
+
+// faultsIn returns the conditions that report a fault.
+func faultsIn(stored []v1.VolumeHealthCondition) []v1.VolumeHealthCondition {
+	return slices.DeleteFunc(slices.Clone(stored), func(c v1.VolumeHealthCondition) bool { return c.Status == volumeHealthy })
+}
+
 func conditionsOf(stored []v1.VolumeHealthCondition) []volume.Condition {
 	var conditions []volume.Condition
-	for _, c := range stored {
+	for _, c := range faultsIn(stored) {
 		conditions = append(conditions, volume.Condition{Kind: kindOf(c.Status), Reason: c.Reason, Message: c.Message})
 	}
 	return conditions
@@ -186,6 +197,9 @@ func storageConditions(stored []storagev1.StorageHealthCondition, on attachedVol
 	var conditions []volume.Condition
 	for i := range stored {
 		c := &stored[i]
+		if c.Status == storageHealthy {
+			continue
+		}
 		if c.AccessMode != nil && !slices.Contains(on.accessModes, *c.AccessMode) {
 			continue
 		}

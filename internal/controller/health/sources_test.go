@@ -102,13 +102,16 @@ func TestCSINodeReadings(t *testing.T) {
 		node *storagev1.CSINode
 		want map[volume.Handle]volume.State
 	}{
-		"unreachable":         {newCSINode("n1", unreachable), map[volume.Handle]volume.State{"block": volume.StateInaccessible, "file": volume.StateInaccessible}},
-		"degraded":            {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.Status = storagev1.StorageDegraded })), map[volume.Handle]volume.State{"block": volume.StateDegraded, "file": volume.StateDegraded}},
-		"unknown category":    {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.Status = "Haunted" })), map[volume.Handle]volume.State{"block": volume.StateDegraded, "file": volume.StateDegraded}},
-		"one access mode":     {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.AccessMode = ptr.To(v1.ReadWriteMany) })), map[volume.Handle]volume.State{"block": volume.StateInaccessible, "file": volume.StateHealthy}},
-		"one volume mode":     {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.VolumeMode = ptr.To(v1.PersistentVolumeFilesystem) })), map[volume.Handle]volume.State{"block": volume.StateHealthy, "file": volume.StateInaccessible}},
-		"entry removed":       {newCSINode("n1"), map[volume.Handle]volume.State{"block": volume.StateHealthy, "file": volume.StateHealthy}},
-		"driver unregistered": {&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "n1"}}, map[volume.Handle]volume.State{}},
+		"unreachable":            {newCSINode("n1", unreachable), map[volume.Handle]volume.State{"block": volume.StateInaccessible, "file": volume.StateInaccessible}},
+		"degraded":               {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.Status = storagev1.StorageDegraded })), map[volume.Handle]volume.State{"block": volume.StateDegraded, "file": volume.StateDegraded}},
+		"unknown category":       {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.Status = "Haunted" })), map[volume.Handle]volume.State{"block": volume.StateDegraded, "file": volume.StateDegraded}},
+		"healthy on 1.38":        {newCSINode("n1", storagev1.StorageHealthCondition{Status: "StorageHealthy"}), map[volume.Handle]volume.State{"block": volume.StateHealthy, "file": volume.StateHealthy}},
+		"healthy beside a fault": {newCSINode("n1", storagev1.StorageHealthCondition{Status: "StorageHealthy"}, unreachable), map[volume.Handle]volume.State{"block": volume.StateInaccessible, "file": volume.StateInaccessible}},
+		"unknown on 1.38":        {newCSINode("n1", storagev1.StorageHealthCondition{Status: "StorageHealthUnknown"}), map[volume.Handle]volume.State{"block": volume.StateDegraded, "file": volume.StateDegraded}},
+		"one access mode":        {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.AccessMode = ptr.To(v1.ReadWriteMany) })), map[volume.Handle]volume.State{"block": volume.StateInaccessible, "file": volume.StateHealthy}},
+		"one volume mode":        {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.VolumeMode = ptr.To(v1.PersistentVolumeFilesystem) })), map[volume.Handle]volume.State{"block": volume.StateHealthy, "file": volume.StateInaccessible}},
+		"entry removed":          {newCSINode("n1"), map[volume.Handle]volume.State{"block": volume.StateHealthy, "file": volume.StateHealthy}},
+		"driver unregistered":    {&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "n1"}}, map[volume.Handle]volume.State{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := map[volume.Handle]volume.State{}
@@ -122,5 +125,25 @@ func TestCSINodeReadings(t *testing.T) {
 				t.Fatal(diff)
 			}
 		})
+	}
+}
+
+func TestHealthyOfAClaimIsNoFault(t *testing.T) {
+	healthy := v1.VolumeHealthCondition{Status: "Healthy", Reason: "Healthy"}
+	lost := v1.VolumeHealthCondition{Status: v1.VolumeHealthInaccessible, Reason: "R"}
+	for name, c := range map[string]struct {
+		stored []v1.VolumeHealthCondition
+		want   volume.State
+	}{
+		"alone":          {[]v1.VolumeHealthCondition{healthy}, volume.StateHealthy},
+		"beside a fault": {[]v1.VolumeHealthCondition{healthy, lost}, volume.StateInaccessible},
+		"unknown":        {[]v1.VolumeHealthCondition{{Status: "Unknown"}}, volume.StateDegraded},
+	} {
+		if got, _ := classify(conditionsOf(c.stored)); got != c.want {
+			t.Errorf("%s: %s, want %s", name, got, c.want)
+		}
+		if got := upToDate(&v1.VolumeHealthStatus{HealthConditions: c.stored}, nil); got != (c.want == volume.StateHealthy) {
+			t.Errorf("%s: the claim counts as showing a healthy volume: %v", name, got)
+		}
 	}
 }
