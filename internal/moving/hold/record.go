@@ -34,6 +34,8 @@ type Hold struct {
 
 	node   *v1.Node
 	driver string
+	// listed and fenced index the record by PersistentVolume, since each move of a full node asks about its own.
+	listed, fenced sets.Set[string]
 }
 
 // Of reads driver's hold on a node, which may be nil.
@@ -42,8 +44,21 @@ func Of(node *v1.Node, driver string) Hold {
 	if h.Recorded {
 		h.Record, h.Err = volume.ParseHoldRecord(node.Annotations[volume.HoldKey(driver)])
 		h.Rebooted = rebootedSince(node, h.Record)
+		h.listed, h.fenced = index(h.Record)
 	}
 	return h
+}
+
+func index(record volume.HoldRecord) (listed, fenced sets.Set[string]) {
+	listed = sets.New[string]()
+	fenced = sets.New[string]()
+	for _, v := range record.Volumes {
+		listed.Insert(v.PV)
+		if v.Fenced {
+			fenced.Insert(v.PV)
+		}
+	}
+	return listed, fenced
 }
 
 func rebootedSince(node *v1.Node, record volume.HoldRecord) bool {
@@ -94,9 +109,7 @@ func RecordChanged(before, after *v1.Node, driver string) bool {
 func IsKey(key string) bool { return strings.HasPrefix(key, volume.HoldKey("")) }
 
 // Lists reports whether the node is held for a PersistentVolume.
-func (h Hold) Lists(pv string) bool {
-	return slices.ContainsFunc(h.Record.Volumes, func(v volume.HeldVolume) bool { return v.PV == pv })
-}
+func (h Hold) Lists(pv string) bool { return h.listed.Has(pv) }
 
 // Fenced returns the volumes that the record marks as fenced, even if the node has rebooted since.
 func (h Hold) Fenced() []volume.HeldVolume {
@@ -105,19 +118,15 @@ func (h Hold) Fenced() []volume.HeldVolume {
 
 // CanYield reports whether the hold may be released early for a pod that has no other node. That is so if it is known to
 // be for no fenced volume.
-func (h Hold) CanYield() bool { return len(h.Record.Volumes) > 0 && len(h.Fenced()) == 0 }
+func (h Hold) CanYield() bool { return len(h.listed) > 0 && len(h.fenced) == 0 }
 
 // FencedThisBoot returns the PersistentVolumes that are held as fenced within the node's current boot. After a reboot
-// the node may have mounted them again before the fence was acknowledged.
+// the node may have mounted them again before the fence was acknowledged. The set is read-only.
 func (h Hold) FencedThisBoot() sets.Set[string] {
 	if h.Rebooted {
 		return nil
 	}
-	pvs := sets.New[string]()
-	for _, v := range h.Fenced() {
-		pvs.Insert(v.PV)
-	}
-	return pvs
+	return h.fenced
 }
 
 // Covers reports whether the hold keeps pods off the node for all pvs and, if fenced is set, has them as fenced within
@@ -131,9 +140,9 @@ func (h Hold) Covers(pvs []string, fenced bool) bool {
 	if fenced {
 		return h.FencedThisBoot().HasAll(pvs...)
 	}
-	return !slices.ContainsFunc(pvs, func(pv string) bool { return !h.Lists(pv) })
+	return h.listed.HasAll(pvs...)
 }
 
 // BlocksPublish reports whether the node may have a fenced mount. A publish of that volume could revive the mount, and
 // any other volume could get its LUN.
-func (h Hold) BlocksPublish() bool { return h.Err != nil || len(h.Fenced()) > 0 }
+func (h Hold) BlocksPublish() bool { return h.Err != nil || len(h.fenced) > 0 }
