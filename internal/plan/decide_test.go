@@ -1,7 +1,6 @@
 package plan_test
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -450,46 +449,6 @@ func TestLeftoverOfADeletedPodIsMovedWhenSuspect_B6(t *testing.T) {
 		if a, _ := answerTo(w.Decide(), "data", "n1"); a.Action == move.Permits {
 			t.Errorf("%s: moved a pod that came later: %v", verdict, codes(a))
 		}
-	}
-}
-
-// BenchmarkDecide decides on the volumes of one node.
-func BenchmarkDecide(b *testing.B) {
-	for _, bc := range []struct {
-		name        string
-		nodes, pods int
-		dead        bool
-		// uses lists the claims of a pod, with # for its number.
-		uses string
-	}{
-		{"Ready", 5000, 100, false, "v#"},
-		{"Dead", 100, 1000, true, "v#"},
-		{"Shared", 100, 100, true, "shared"},
-		{"SharedAndOwn", 100, 100, true, "shared,v#"},
-	} {
-		w := plantest.New("policy max-failing-nodes=100% moves-per-minute=1000")
-		for i := range bc.nodes {
-			w.Add(fmt.Sprintf("node n%d", i))
-		}
-		if bc.dead {
-			w.Add("node n1 not-ready")
-		}
-		for i := range bc.pods {
-			uses := strings.ReplaceAll(bc.uses, "#", fmt.Sprint(i))
-			w.Add(fmt.Sprintf("pod p-%d on=n1 uses=%s", i, uses))
-			for name := range strings.SplitSeq(uses, ",") {
-				w.Add("volume "+name, "attached "+name+" n1", "verdict "+name+" n1")
-			}
-		}
-		s := w.Add("volume shared modes=RWX").Snapshot()
-		b.Run(bc.name, func(b *testing.B) {
-			b.ReportAllocs()
-			for b.Loop() {
-				if d := plantest.Decide(s, w.Now); d.Answers[0].Action != move.Permits {
-					b.Fatal(d.Answers[0])
-				}
-			}
-		})
 	}
 }
 

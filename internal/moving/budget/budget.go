@@ -116,13 +116,15 @@ type Budget struct {
 	held sets.Set[string]
 	// begun are the objects whose moves this decision has begun.
 	begun sets.Set[types.UID]
+	// known has what was found out about each circuit.
+	known *known
 }
 
 // Observe brings a copy of the ledger up to date. It also returns the trials that have just succeeded.
 func Observe(limits Limits, ledger Ledger, seen Observation) (b *Budget, succeeded []Trial) {
 	b = &Budget{
 		limits: limits, seen: seen, before: ledger, ledger: ledger.clone(), held: sets.New(seen.Held...),
-		begun: sets.New[types.UID](), limit: breakerLimit(limits.MaxFailingNodes, seen.Carriers.Nodes),
+		begun: sets.New[types.UID](), limit: breakerLimit(limits.MaxFailingNodes, seen.Carriers.Nodes), known: newKnown(),
 	}
 
 	b.ledger.Spent = slices.DeleteFunc(b.ledger.Spent, func(s Spending) bool { return seen.Now.Sub(s.At) >= rateWindow })
@@ -154,6 +156,7 @@ func (b *Budget) Forecaster() func(node string, stateOf func(string) nodestate.S
 		next.ledger = live.clone()
 		next.held = b.held.Clone()
 		next.begun = sets.New[types.UID]()
+		next.known = newKnown()
 
 		// Finding them reads all pods, and only a later decision would need them.
 		next.seen.UsersOf = func([]volume.Handle) []User { return nil }

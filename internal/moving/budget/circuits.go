@@ -237,7 +237,7 @@ func (b *Budget) awaitReturns(circuit Circuit) move.Findings {
 		"%s. The last nodes have until %s to come back like the others", b.describeMassFailure(circuit), text.Time(until))}}
 }
 
-func (b *Budget) checkUnconfirmed(circuit Circuit) move.Findings {
+func (b *Budget) findUnconfirmed(circuit Circuit) move.Findings {
 	// If those kubelets do not come back, this is a mass failure after all.
 	if b.awaitsReconnects(circuit) {
 		return move.Findings{{Reason: move.StormSuspected, Detail: fmt.Sprintf(
@@ -253,7 +253,7 @@ func (b *Budget) checkUnconfirmed(circuit Circuit) move.Findings {
 	}
 
 	// The reports of one outage are confirmed one after the other, and the first node's pods must not move meanwhile.
-	d := b.domainOf(circuit, more...)
+	d := b.domainWith(circuit, more)
 	if !d.exceedsLimit() {
 		if d.Limit == NoLimit || !paths.MayBeDown {
 			return nil
@@ -265,7 +265,7 @@ func (b *Budget) checkUnconfirmed(circuit Circuit) move.Findings {
 		"volumes may be inaccessible from %s as well, which is not confirmed or may be a passing stall; together that would be more nodes than may fail (%d)", text.Names(more), d.Limit)}}
 }
 
-func (b *Budget) describeMassFailure(circuit Circuit) string {
+func (b *Budget) wordMassFailure(circuit Circuit) string {
 	d := b.domainOf(circuit)
 	if d.StorageIsDown && len(d.Failing) <= d.Limit {
 		return fmt.Sprintf("the nodes %s have lost %s, and that storage is not known to work on any other node", text.Names(d.Lost), b.describeVolumes(circuit))

@@ -43,8 +43,8 @@ func (b *Budget) pathsOf(circuit Circuit) Paths {
 	return b.seen.Paths[circuit.Storage]
 }
 
-// domainOf returns the failures that count in a circuit, if some more nodes failed too.
-func (b *Budget) domainOf(circuit Circuit, more ...string) Domain {
+// domainWith returns the failures that would count in a circuit if some more nodes failed too.
+func (b *Budget) domainWith(circuit Circuit, more []string) Domain {
 	paths := b.pathsOf(circuit)
 	count := b.seen.Carriers
 	if circuit == machines {
