@@ -67,7 +67,7 @@ func (s State) findOffTaint(node *v1.Node, withShutdown bool) string {
 		}
 
 		shutDown := withShutdown && taint.Key == taintShutdown
-		if shutDown || s.isProvenOffBy(taint) {
+		if shutDown || s.isProvenOffBy(taint) && !isHarvestersTaint(node, taint) {
 			return taint.Key
 		}
 	}

@@ -61,6 +61,15 @@ func IsAzuresTaint(node *v1.Node, taint v1.Taint) bool {
 	return stopped && plain && strings.HasPrefix(node.Spec.ProviderID, "azure:")
 }
 
+// isHarvestersTaint reports whether a taint is the one that Harvester gives a host whose Ready condition has been Unknown
+// for a while, without any fence. It has no value, and Harvester announces it by a condition of the Node.
+func isHarvestersTaint(node *v1.Node, taint v1.Taint) bool {
+	announced := slices.ContainsFunc(node.Status.Conditions, func(c v1.NodeCondition) bool {
+		return c.Type == "Drained" && strings.HasPrefix(c.Reason, "HarvesterNodeIs")
+	})
+	return announced && IsOutOfService(taint) && taint.Value == ""
+}
+
 // ToleratesOutOfService reports whether that taint may leave a pod on its node, and let its successor be scheduled there.
 func ToleratesOutOfService(pod *v1.Pod) bool {
 	return slices.ContainsFunc(pod.Spec.Tolerations, func(t v1.Toleration) bool {

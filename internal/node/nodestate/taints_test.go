@@ -61,3 +61,27 @@ func TestWhoHasSetATaint(t *testing.T) {
 		}
 	}
 }
+
+func TestHarvestersTaintShowsNoMachineToBeOff(t *testing.T) {
+	plain := v1.Taint{Key: v1.TaintNodeOutOfService, Effect: v1.TaintEffectNoExecute}
+	byHand := v1.Taint{Key: v1.TaintNodeOutOfService, Value: "nodeshutdown", Effect: v1.TaintEffectNoExecute}
+	for name, c := range map[string]struct {
+		drained string
+		taint   v1.Taint
+		off     bool
+	}{
+		"while it drains the host":         {"HarvesterNodeIsDraining", plain, false},
+		"once it has drained the host":     {"HarvesterNodeIsDrained", plain, false},
+		"a user's taint on such a host":    {"HarvesterNodeIsDraining", byHand, true},
+		"the power fence's on such a host": {"HarvesterNodeIsDraining", FenceTaint("boot-1", time.Now()), true},
+		"another program's, with no value": {"DrainedByAnother", plain, true},
+	} {
+		node := &v1.Node{Spec: v1.NodeSpec{Taints: []v1.Taint{c.taint}}}
+		node.Status.NodeInfo.BootID = "boot-1"
+		node.Status.Conditions = []v1.NodeCondition{{Type: v1.NodeReady, Status: v1.ConditionUnknown}, {Type: "Drained", Reason: c.drained}}
+
+		if state := Reported(node); (state.Off != "") != c.off || DeclaresOff(node) != c.off {
+			t.Errorf("%s: the state is %+v", name, state)
+		}
+	}
+}
