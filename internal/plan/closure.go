@@ -30,8 +30,33 @@ type member struct {
 }
 
 // closureOf returns the pods that leave with a volume, and their volumes. If none of its users leaves, it
-// returns the pods that stay instead. A fence affects all PersistentVolumes of a handle.
+// returns the pods that stay instead. The result is read-only.
 func closureOf(c *clusterView, n *nodePlan, handle volume.Handle) *closure {
+	if known := n.closures[handle]; known != nil {
+		return known
+	}
+
+	cl := findClosure(c, n, handle)
+	n.closures[handle] = cl
+
+	// When a node dies, each of these volumes asks, and would find the same closure.
+	if isSameFromEachVolume(c, cl, handle) {
+		for _, vol := range cl.volumes {
+			n.closures[vol.key.Handle] = cl
+		}
+	}
+	return cl
+}
+
+// isSameFromEachVolume reports whether every volume of a closure leads back to the one from which it was found.
+func isSameFromEachVolume(c *clusterView, cl *closure, root volume.Handle) bool {
+	leaves := len(cl.pods) > 0 && cl.pods[0].leaves()
+	hasAlias := slices.ContainsFunc(cl.volumes, func(vol *member) bool { return len(c.pvByHandle[vol.key.Handle]) > 1 })
+	return leaves && !hasAlias && c.failureOf(volume.Key{Handle: root, Node: cl.node.name}).confirmed
+}
+
+// findClosure is closureOf without its memory. A fence affects all PersistentVolumes of a handle.
+func findClosure(c *clusterView, n *nodePlan, handle volume.Handle) *closure {
 	follow := func(u use) []*v1.PersistentVolume {
 		// A healthy volume ties its users together only if a fence could take it from all of them, or if
 		// they need the same node.
@@ -97,6 +122,9 @@ func (cl *closure) id() string {
 }
 
 func (cl *closure) equals(other *closure) bool {
+	if cl == other {
+		return true
+	}
 	return slices.Equal(cl.pods, other.pods) && slices.EqualFunc(cl.volumes, other.volumes, func(a, b *member) bool { return a.pv == b.pv })
 }
 

@@ -72,6 +72,7 @@ func assignDestinations(s situation, cl *closure, before []placement.Move) (plan
 			p.stayTogether()
 		}
 		g[0].heldNode = heldNode
+		clear(cl.node.closures)
 	}
 	return planned
 }

@@ -24,7 +24,7 @@
 //	vetoes.go       keeps a fence of the whole node from the pods that veto it
 //	loststorage.go  allows such a fence on a node that responds, if it has lost all that the fence would take
 //	verdict.go      lets only a confirmed failure call for a move
-//	destination.go  keeps the pods that no other node can run (podgroup.go, and the package placement)
+//	destination.go  keeps the pods that no other node can run (podgroup.go, candidates.go and the package placement)
 //	closure.go      finds the pods and volumes that move together (plannedmove.go)
 //	steps.go        lists the checks of a move: stall.go, pauses.go, volumes.go, leftover.go, holds.go and the limits
 //	mounts.go       replaces those checks for pods that cannot mount, which usually stay (mounttimeout.go)

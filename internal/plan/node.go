@@ -56,6 +56,8 @@ type nodePlan struct {
 	// writesAtRisk is a volume that could lose acknowledged writes if the machine were switched off, or nil.
 	writesAtRisk *v1.PersistentVolume
 
+	// closures has the results of closureOf, until another pod is marked to stay.
+	closures map[volume.Handle]*closure
 	// moves are in the order in which they were planned.
 	moves []*plannedMove
 
@@ -70,7 +72,8 @@ type nodePlan struct {
 func newNodePlan(c *clusterView, name string, state nodestate.State, fences []volume.FenceOffer) *nodePlan {
 	n := &nodePlan{
 		name: name, object: c.Nodes[name], state: state, fences: fences,
-		pods: c.podsOn(name), users: map[string][]*podView{}, attachments: c.attachmentsOn(name), latest: map[string]*plannedMove{},
+		pods: c.podsOn(name), users: map[string][]*podView{}, attachments: c.attachmentsOn(name),
+		closures: map[volume.Handle]*closure{}, latest: map[string]*plannedMove{},
 	}
 
 	// First, which pod uses which volume. A VM's pod also writes the disks of the pods that it owns.

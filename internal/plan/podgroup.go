@@ -34,7 +34,7 @@ func (g podGroup) findDestination(c *clusterView, held sets.Set[string], moves [
 
 	filters := g.filters(c, moves)
 	// Nodes with similar names tend to be in one zone and pool, so the search begins at the pod's own.
-	nodes := filters.Narrow(c.nodeNames)
+	nodes := filters.Narrow(c.candidates.of(g))
 	own, _ := slices.BinarySearch(nodes, g.origin())
 	for i := range nodes {
 		if name := nodes[(own+i)%len(nodes)]; !held.Has(name) && g.misfit(c, filters, name) == "" {
@@ -85,7 +85,7 @@ func (g podGroup) misfitOnceReleased(c *clusterView, filters *placement.Group, n
 			switch {
 			case !kube.RunsDriver(c.CSINodes[name], volume.OneDriver(c.drivers.DriverOf(u.handle)).Has):
 				return "does not run the driver"
-			case c.isAdverse(u.on(name)) && !c.failureOf(u.on(name)).past:
+			case c.cannotReach(u.on(name)):
 				return "is reported not to reach PersistentVolume " + u.PV.Name
 			}
 		}

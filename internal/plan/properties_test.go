@@ -485,3 +485,12 @@ func untouchable(pod *v1.Pod, node string, ready bool) string {
 	}
 	return ""
 }
+
+func TestShortcutsChangeNoAnswer(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		w := drawWorld(t)
+		if err := plan.CheckShortcuts(w.Snapshot(), w.Now); err != nil {
+			t.Fatal(err)
+		}
+	})
+}

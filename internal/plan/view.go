@@ -23,8 +23,9 @@ type clusterView struct {
 	now     time.Time
 	drivers volume.Drivers
 	// nodeNames are in order.
-	nodeNames []string
-	failed    sets.Set[string]
+	nodeNames  []string
+	candidates candidates
+	failed     sets.Set[string]
 	// destroyed are the deleted Nodes whose machines can never run again.
 	destroyed sets.Set[string]
 	// verdicts omits those that are cleared, or left to a sidecar.
@@ -69,6 +70,7 @@ func newClusterView(s Snapshot, now time.Time) *clusterView {
 	}
 
 	slices.SortFunc(c.pending, comparePods)
+	c.candidates = findCandidates(c)
 	c.uncounted = findUncounted(c)
 	return c
 }
