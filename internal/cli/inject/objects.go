@@ -14,7 +14,6 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"sigs.k8s.io/yaml"
 )
 
 // objects are the parts of the input that inject reads.
@@ -37,14 +36,11 @@ type workload struct {
 func findObjects(documents []*document) (*objects, error) {
 	found := &objects{drivers: map[string]storagev1.CSIDriverSpec{}, rules: map[string][]rbacv1.PolicyRule{}}
 	for _, d := range documents {
-		data, err := []byte(d.text), error(nil)
-		if !d.isJSON() {
-			data, err = yaml.YAMLToJSON(data)
-		}
-		if err == nil {
-			err = found.add(data, metav1.TypeMeta{}, d, nil)
-		}
+		data, err := d.asJSON()
 		if err != nil {
+			return nil, err
+		}
+		if err := found.add(data, metav1.TypeMeta{}, d, nil); err != nil {
 			return nil, fmt.Errorf("%s is no valid Kubernetes object: %w", d.place, err)
 		}
 	}

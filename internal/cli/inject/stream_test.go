@@ -79,3 +79,22 @@ func TestSeveralFilesBecomeOneStream(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
+
+func TestInputBeyondTheLimitsIsRefused(t *testing.T) {
+	nested := func(open, end string, depth int) string {
+		return strings.Replace(driverWith("csi-attacher"), "  name: controller\n", "  name: controller\n  x: "+strings.Repeat(open, depth)+"1"+strings.Repeat(end, depth)+"\n", 1)
+	}
+	for name, tc := range map[string]struct{ input, want string }{
+		"nested maps":    {nested("{a: ", "}", 9000), "more than 200 levels"},
+		"nested arrays":  {nested("[", "]", 9000), "more than 200 levels"},
+		"lists in lists": {strings.Repeat(`{"kind": "List", "items": [`, 4000) + strings.Repeat("]}", 4000), "more than 200 levels"},
+		"one large list": {"kind: List\nitems:\n" + strings.Repeat("- {}\n", 2<<20), "larger than 8 MiB"},
+	} {
+		stdout, stderr, code := run(tc.input)
+		if code == 0 || stdout != "" || !strings.Contains(stderr, tc.want) {
+			t.Errorf("%s: exit code %d, and %.300s", name, code, stderr)
+		}
+	}
+
+	inject(t, nested("{a: ", "}", 190))
+}
