@@ -112,14 +112,21 @@ func (t *Tracker) describeFailingStorage(failing map[move.Storage]move.Finding, 
 
 // findWorkingPodsInFence names the pods that work again on a node that is back, while their fence is still pending.
 func (t *Tracker) findWorkingPodsInFence() []string {
-	names := sets.New[string]()
+	fenced := map[string]sets.Set[string]{}
 	for _, m := range t.cfg.Operations() {
 		if state, _ := t.stateOf(m.Node); m.Step != status.Fencing || state.Phase() != nodestate.Up {
 			continue
 		}
+		if fenced[m.Node] == nil {
+			fenced[m.Node] = sets.New[string]()
+		}
+		fenced[m.Node].Insert(m.Volumes...)
+	}
 
-		for _, pod := range t.podsOn(m.Node) {
-			if move.IsReady(pod) && t.uses(pod, m.Volumes...) {
+	names := sets.New[string]()
+	for node, volumes := range fenced {
+		for _, pod := range t.podsOn(node) {
+			if move.IsReady(pod) && volumes.HasAny(t.volumeNamesOf(pod)...) {
 				names.Insert(move.PodName(pod))
 			}
 		}

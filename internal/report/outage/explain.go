@@ -10,7 +10,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	volumehelpers "k8s.io/component-helpers/storage/volume"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
@@ -64,8 +63,9 @@ func (e explanation) because(reason move.Reason, detail string) explanation {
 	return e
 }
 
-// activity is what the controllers report about one node.
+// activity is what the controllers report about one pod and its node.
 type activity struct {
+	// moves are those of the pod, or of its volumes.
 	moves  []move.Progress
 	fences []status.Wait
 	// switchesOff is true once the escalation has reached the machine fence, after which Kubernetes deletes all the node's pods.
@@ -91,7 +91,7 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 	}
 
 	troubles := t.cfg.Failover.Plan()
-	moves := groupBy(slices.Concat(t.cfg.Operations(), troubles.Pending()), func(m move.Progress) string { return m.Node })
+	moves := indexMoves(slices.Concat(t.cfg.Operations(), troubles.Pending()))
 	fences := groupBy(t.cfg.FenceWaits(), func(w status.Wait) string { return w.Node })
 	failingStorage := t.describeFailingStorage(troubles.FailingStorage, found)
 	fencedAlive := t.findWorkingPodsInFence()
@@ -105,8 +105,10 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 		}
 
 		_, showsLife := alive[o.node]
+		pod, volumes := move.PodName(o.pod), t.volumeNamesOf(o.pod)
 		e := t.explain(&o, activity{
-			moves:  slices.Concat(moves[o.node], moves[""]), // A volume that fails everywhere has a move without a node.
+			// A volume that fails everywhere has a move without a node.
+			moves:  slices.Concat(moves.of(o.node, pod, volumes), moves.of("", pod, volumes)),
 			fences: fences[o.node], switchesOff: troubles.Nodes[o.node].Machine != 0, showsLife: showsLife, failingStorage: failingStorage,
 		})
 		e = e.warnOfRestarts(fencedAlive)
@@ -124,7 +126,7 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 		return e
 	}
 
-	if m, found := t.moveOf(o, a.moves); found && e.step != status.Starting {
+	if m, found := chooseMove(a.moves); found && e.step != status.Starting {
 		e = e.withMove(o, m, a.switchesOff)
 	}
 	for _, w := range a.fences {
@@ -225,9 +227,11 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 	}
 
 	if o.pod.Spec.NodeName != o.node && !move.HasStarted(o.pod) {
-		for _, va := range t.attachmentsOn(o.node) {
-			if t.uses(o.pod, ptr.Deref(va.Spec.Source.PersistentVolumeName, "")) {
-				return explainDetach(va)
+		for _, pv := range t.volumeNamesOf(o.pod) {
+			for _, va := range t.attachmentsOf(pv) {
+				if va.Spec.NodeName == o.node {
+					return explainDetach(va)
+				}
 			}
 		}
 	}
@@ -273,12 +277,9 @@ func (t *Tracker) explainUnscheduled(o *outage) explanation {
 	return e.because(move.Unscheduled, detail)
 }
 
-// moveOf returns the move of the pod's volumes, and prefers one that reports what it waits for.
-func (t *Tracker) moveOf(o *outage, moves []move.Progress) (best move.Progress, found bool) {
+// chooseMove prefers a move that reports what it waits for.
+func chooseMove(moves []move.Progress) (best move.Progress, found bool) {
 	for _, m := range moves {
-		if !slices.Contains(m.Pods, move.PodName(o.pod)) && !t.uses(o.pod, m.Volumes...) {
-			continue
-		}
 		if m.Why.Reason == move.StepFencing && best.Step == status.Deleting {
 			continue // the plan only knows that the fence has begun, and the move is past it
 		}
@@ -289,9 +290,4 @@ func (t *Tracker) moveOf(o *outage, moves []move.Progress) (best move.Progress, 
 		found = true
 	}
 	return best, found
-}
-
-// uses reports whether a claim of the pod is bound to one of the named PersistentVolumes.
-func (t *Tracker) uses(pod *v1.Pod, pvs ...string) bool {
-	return slices.ContainsFunc(t.reader.ClaimsOf(pod), func(c *v1.PersistentVolumeClaim) bool { return slices.Contains(pvs, c.Spec.VolumeName) })
 }

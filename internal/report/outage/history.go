@@ -172,32 +172,33 @@ func (t *Tracker) recordInterruptedMoves(ctx context.Context) (err error) {
 // completeRecords adds the times of the failure and of the recovery to the open records of moves. before has the
 // outages of the previous check, and found those of this one.
 func (t *Tracker) completeRecords(ctx context.Context, before, found map[string]outage) (err error) {
+	wasDown, isDown := t.indexOutages(before), t.indexOutages(found)
 	for pv, m := range t.openRecords() {
 		if t.cfg.MayWrite() {
-			err = errors.Join(err, t.completeRecord(ctx, pv, m, before, found))
+			err = errors.Join(err, t.completeRecord(ctx, pv, m, wasDown, isDown))
 		}
 	}
 	return err
 }
 
-func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m status.PastMove, before, found map[string]outage) error {
+func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m status.PastMove, before, found outageIndex) error {
 	isNew := m.Failed.IsZero()
 	if isNew {
-		f := t.failureOf(pv, m, before)
+		f := t.failureOf(m, before.of(pv, m))
 		m.Failed = f.since.UTC()
 		m.Confirmed = f.confirmed.UTC()
 		m.Before = f.before
 		for _, name := range m.Pods {
-			if o, down := before[name]; down && !o.wantedAt.IsZero() {
+			if o, down := before.byPod[name]; down && !o.wantedAt.IsZero() {
 				m.OwnerKind = podstate.OwnerOf(o.pod).Kind
 			}
 		}
 	}
 
 	// A record that stayed open after its outage would make a later restart of the pod look like that outage.
-	successors := t.successorsIn(m, pv, before)
+	successors := t.successorsIn(m, pv, before.byPod)
 	switch {
-	case t.hasOutage(pv, m, found): // the record stays open
+	case slices.ContainsFunc(found.of(pv, m), func(o outage) bool { return o.kind != status.Stuck }): // the record stays open
 	case len(successors) > 0:
 		m.Recovered = recoveredAt(m, successors)
 	case t.cfg.Clock.Since(m.Ended) >= recreatedWithin:
@@ -225,18 +226,6 @@ func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m
 	return nil
 }
 
-// hasOutage reports whether a pod of the move, or another user of its volume on the old node, is still down.
-func (t *Tracker) hasOutage(pv *v1.PersistentVolume, m status.PastMove, found map[string]outage) bool {
-	for name, o := range found {
-		isOfVolume := o.node == m.From && t.uses(o.pod, pv.Name)
-		isOfMove := isOfVolume || slices.Contains(m.Pods, name)
-		if isOfMove && o.kind != status.Stuck {
-			return true
-		}
-	}
-	return false
-}
-
 func (t *Tracker) reportRecovery(m status.PastMove, successors []*v1.Pod) {
 	took := m.Recovered.Sub(m.Failed)
 	t.durations.WithLabelValues(string(m.Failure)).Observe(took.Seconds())
@@ -252,7 +241,7 @@ func (t *Tracker) reportRecovery(m status.PastMove, successors []*v1.Pod) {
 }
 
 // failureOf returns the earliest known sign of a move's failure, and its confirmation.
-func (t *Tracker) failureOf(pv *v1.PersistentVolume, m status.PastMove, known map[string]outage) failure {
+func (t *Tracker) failureOf(m status.PastMove, outages []outage) failure {
 	failed := m.Began
 	confirmed := m.Began
 	var before status.PodState
@@ -262,17 +251,15 @@ func (t *Tracker) failureOf(pv *v1.PersistentVolume, m status.PastMove, known ma
 		failed = move.Earlier(failed, heartbeat)
 	}
 
-	for name, o := range known {
+	for _, o := range outages {
 		if o.node != m.From || o.isOrdinaryStart(t.cfg.Clock.Now()) {
 			continue
 		}
 
-		if slices.Contains(m.Pods, name) || t.uses(o.pod, pv.Name) {
-			failed = move.Earlier(failed, o.since)
-			confirmed = move.Earlier(confirmed, o.confirmed)
-			if before == "" || before == status.PodReady { // a pod that was not Ready before need not become Ready to end the record
-				before = o.before
-			}
+		failed = move.Earlier(failed, o.since)
+		confirmed = move.Earlier(confirmed, o.confirmed)
+		if before == "" || before == status.PodReady { // a pod that was not Ready before need not become Ready to end the record
+			before = o.before
 		}
 	}
 	return failure{since: cmp.Or(failed, t.cfg.Clock.Now()), confirmed: confirmed, before: before}
