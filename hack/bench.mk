@@ -68,3 +68,9 @@ bench-scale: $(BIN)/ha-sidecar $(BIN)/kubectl-ha_sidecar $(BIN)/localcluster new
 ##   cache           pkg/attach/cache against the caches of Kubernetes' attach-detach controller. 2 min.
 bench-cache: $(BIN)/benchcache
 	@$(BIN)/benchcache --out bench-out
+
+##
+## Without a cluster.
+##   growth          The CPU of a plan and of the outages, at a usual size and at ten times that. 2 min.
+bench-growth:
+	CGO_ENABLED=0 $(GO) test -vet=off -p 1 -run '^$$' -bench '^BenchmarkGrowth$$' -benchtime 5x ./internal/plan ./internal/report/outage

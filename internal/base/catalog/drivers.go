@@ -59,6 +59,8 @@ type Driver struct {
 	OwnFailover string
 	// TurnOn says how to turn OwnFailover on, if it is off by default.
 	TurnOn string
+	// VendorFailover names what the vendor offers to move pods, if the driver also has a fence that ha-sidecar can use.
+	VendorFailover string
 	// Loses says which acknowledged writes a move can lose after a partition. The power fence then spares a silent machine.
 	Loses string
 	// RepairsWithin is how long the storage may take to repair a volume that fails on a working node. A move that began
@@ -87,16 +89,17 @@ var Drivers = []Driver{
 	},
 	{
 		Title: "NetApp Trident", Names: []string{"csi.trident.netapp.io"}, SpansBackends: true, OneController: true, Run: onLinuxTarget,
-		Unpublish: "revokes access only with publish enforcement (SAN) or an export policy for each volume (NAS)",
+		Unpublish:      "revokes access only with publish enforcement (SAN) or an export policy for each volume (NAS)",
+		VendorFailover: "Trident's automated failover (since 25.10, with the operator Node Health Check)",
 	},
 	{
 		Title: "Dell PowerStore", Names: []string{"csi-powerstore.dellemc.com"}, RefusesSecondNode: true, Run: onLinuxTarget,
-		Unpublish: "unmaps a block volume at the array",
-		Chart:     ChartValues{TwoReplicas: "controller.controllerCount=2"},
+		Unpublish: "unmaps a block volume at the array", VendorFailover: "Dell's podmon (with the label podmon.dellemc.com/driver)",
+		Chart: ChartValues{TwoReplicas: "controller.controllerCount=2"},
 	},
 	{
 		Title: "HPE", Names: []string{"csi.hpe.com"}, ListsNoNodes: true, OneController: true, Run: onLinuxTarget,
-		Unpublish: "removes the ACL of a block volume at the array",
+		Unpublish: "removes the ACL of a block volume at the array", VendorFailover: "HPE's Pod Monitor (with the label monitored-by=hpe-csi)",
 	},
 	{
 		Title: "vSphere", Names: []string{"csi.vsphere.vmware.com"}, Platform: vSphere, RefusesSecondNode: true,

@@ -74,6 +74,9 @@ func (d Driver) whatHasRun() string {
 
 func (d Driver) notes() string {
 	text := "The driver " + d.Unpublish + "."
+	if d.VendorFailover != "" {
+		text += " " + d.VendorFailover + " can also move a pod off a dead node."
+	}
 	if cautions := d.cautions(); len(cautions) > 0 {
 		text += " Read about " + strings.Join(cautions, " and ") + "."
 	}

@@ -120,6 +120,10 @@ func TestPlanFitsTheCluster(t *testing.T) {
 			build: func(w *world) { w.driver("csi.trident.netapp.io", true, "gold") },
 			has:   texts{"can span several backends"},
 		},
+		"the vendor's own failover is named": {
+			build: func(w *world) { w.driver("csi.hpe.com", true, "gold") },
+			has:   texts{"Pod Monitor"},
+		},
 		"clones get no plug": {
 			build: func(w *world) {
 				w.node("a", "").Status.NodeInfo.SystemUUID = systemUUID + "1"

@@ -119,6 +119,9 @@ func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
 	} else if known.OwnFailover != "" {
 		advice = append(advice, "If you use "+known.OwnFailover+", keep it on. It may be all that moves a pod after a pulled cord, and ha-sidecar works beside it.")
 	}
+	if known.VendorFailover != "" {
+		advice = append(advice, known.VendorFailover+" can also move a pod off a dead node. ha-sidecar is untested beside it, so give each pod to only one of the two.")
+	}
 	if sidecar := p.sidecarAdvice(driver); sidecar != "" {
 		advice = append(advice, sidecar)
 	}
