@@ -28,6 +28,16 @@ var (
 		"pkg/csiclient.Capabilities.Expansion":                  unused,
 		"pkg/hacontroller.(*HAController).Operations":           unused,
 		"pkg/hacontroller.BatchTargeter":                        unused,
+		"pkg/hacontroller.ReasonHoldLost":                       mergedReason,
+		"pkg/hacontroller.ReasonNodeStatusForbidden":            mergedReason,
+		"pkg/hacontroller.ReasonNotUsingVolume":                 mergedReason,
+		"pkg/hacontroller.ReasonReplaced":                       mergedReason,
+		"pkg/hacontroller.ReasonSeveralAttachments":             mergedReason,
+		"pkg/hacontroller.ReasonSeveralBudgets":                 mergedReason,
+		"pkg/hacontroller.ReasonStillAttached":                  mergedReason,
+		"pkg/hacontroller.ReasonThrottled":                      mergedReason,
+		"pkg/hacontroller.ReasonUnfenceWaits":                   mergedReason,
+		"pkg/hacontroller.ReasonUnreadableHold":                 mergedReason,
 		"pkg/hacontroller.WithNetworkFencer":                    "it was WithFence for one scope",
 		"pkg/provisioner/csiprovisioner.(*Provisioner).HasRoom": "it was a second name of HasCapacity",
 	}
@@ -46,6 +56,7 @@ var (
 
 const (
 	untestedFence = "a fence that has not passed its test may allow two writers"
+	mergedReason  = "it was merged with another reason, and the library's page never showed it"
 	unused        = "nothing used it, and the library's page never showed it"
 )
 
@@ -89,6 +100,9 @@ var promised = []string{
 	"./pkg/nodecontroller", "./pkg/provisioner", "./pkg/provisioner/csiprovisioner",
 }
 
+// reasonIsAnAlias is how apidiff reports hacontroller.Reason and its constants. A program that names them still compiles.
+const reasonIsAnAlias = "changed from Reason to internal/move.Reason"
+
 // CI runs this test by itself, so it needs only bin/apidiff and the git history.
 func TestExportedAPIStays(t *testing.T) { forEachRelease(t, exportedAPIStays) }
 
@@ -96,7 +110,8 @@ func exportedAPIStays(t *testing.T, last release) {
 	old := unpack(t, last.commit)
 	for line := range strings.Lines(output(t, root(t), "apidiff", append([]string{old, "."}, promised...)...)) {
 		line = strings.TrimPrefix(strings.TrimSpace(line), module+"/")
-		if name, _, _ := strings.Cut(line, ": "); changedAPI[name] == "" {
+		name, change, _ := strings.Cut(line, ": ")
+		if changedAPI[name] == "" && change != reasonIsAnAlias {
 			t.Error(line)
 		}
 	}
