@@ -226,19 +226,29 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 		return explanation{step: status.Detecting}.because(t.undetected, o.detail)
 	}
 
-	if o.pod.Spec.NodeName != o.node && !move.HasStarted(o.pod) {
-		for _, pv := range t.volumeNamesOf(o.pod) {
-			for _, va := range t.attachmentsOf(pv) {
-				if va.Spec.NodeName == o.node {
-					return explainDetach(va)
-				}
-			}
-		}
+	if va := t.findAwaitedDetach(o); va != nil {
+		return explainDetach(va)
 	}
 
 	e := t.explainStart(o.pod)
 	e.since = time.Time{} // part of that time went to the detach
 	return e
+}
+
+// findAwaitedDetach returns a VolumeAttachment on the old node that keeps the successor from starting, or nil.
+func (t *Tracker) findAwaitedDetach(o *outage) *storagev1.VolumeAttachment {
+	if o.pod.Spec.NodeName == o.node || move.HasStarted(o.pod) {
+		return nil
+	}
+
+	for _, pv := range t.volumeNamesOf(o.pod) {
+		for _, va := range t.attachmentsOf(pv) {
+			if va.Spec.NodeName == o.node {
+				return va
+			}
+		}
+	}
+	return nil
 }
 
 // explainDetach explains a successor whose volume is still attached to the old node.
