@@ -174,7 +174,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"probe wait":           {in("internal/moving/move/ordinals", "probesShowWithin")},
 		"eviction deadline":    {flag("evict-deadline")},
 		"eviction grace":       {flag("evict-grace-max")},
-		"unmount grace":        {in(planner+"leftover", "idleGrace"), in(planner+"leftover", "flushGrace")},
+		"unmount grace":        {in(planner+"leftover", "IdleGrace"), in(planner+"leftover", "flushGrace")},
 		"destination wait":     {in(planner+"destination", "overdueWait")},
 		"eviction wait":        {in("pkg/hacontroller/podname", "deletionTimeout"), perPod},
 		"step-down time":       {move.StepDownTime},
