@@ -62,6 +62,9 @@ func checkHeldNodes(s situation, m *plannedMove) move.Findings {
 func checkLastNode(s situation, m *plannedMove) move.Findings {
 	c := s.clusterView
 	name := m.node.name
+	if !c.stateOf(name).Ready() {
+		return nil // it could take no pod anyway
+	}
 	if !takesNodeAway(s.limiter, m.node) || remountHelps(c, m.closure) {
 		return nil
 	}
