@@ -162,7 +162,7 @@ func CanWrite(pod *v1.Pod, name string) bool {
 		return false
 	}
 	// A pod that is owned by a pod, as KubeVirt's for a hotplugged disk, holds the volume for its owner to write.
-	if _, isClaim := kube.ClaimNames(pod)[name]; isClaim && IsOwnedBy(pod, "Pod") {
+	if IsOwnedBy(pod, "Pod") && kube.ClaimNames(pod)[name] != "" {
 		return true
 	}
 
