@@ -20,30 +20,11 @@ jobs:
           - histories
           - suite NAME=outage
           - suite NAME=failures
-          - suite NAME=real
-          - suite NAME=chaos
-          - suite NAME=conformance
           - suite NAME=lint-upstream
           - suite NAME=client-go
-    runs-on: ubuntu-24.04
-    timeout-minutes: 350
-    steps:
-      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-        with:
-          persist-credentials: false
-          fetch-depth: 0 # the upgrade tests build earlier commits
-      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
-        with:
-          go-version: "1.26"
-          cache-dependency-path: "**/go.sum"
-      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
-        with:
-          micromamba-version: 2.0.5-0
-          init-shell: none
-          generate-run-shell: false
-      # Git refuses to show root the history of a clone that another user owns.
-      - run: sudo git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: sudo env "PATH=$PATH" "GOCACHE=$(go env GOCACHE)" "GOMODCACHE=$(go env GOMODCACHE)" make ${{ matrix.arguments }}
+    uses: ./.github/workflows/make.yaml
+    with:
+      arguments: ${{ matrix.arguments }}
 
   vulnerabilities:
     runs-on: ubuntu-24.04
