@@ -5,11 +5,11 @@
 #
 # For another architecture, add --platform=linux/arm64; buildah 1.28 does not pass --arch on to the compiler.
 # Only the target agents needs emulation for it.
-ARG BUILDER=docker.io/library/golang:1.26
-ARG BASE=docker.io/library/debian:12-slim
+#
+# The images are named in full, so that Dependabot finds them. --build-context replaces one.
 
 # buildah 1.28 does not define BUILDPLATFORM here.
-FROM --platform=${BUILDPLATFORM:-local} $BUILDER AS build
+FROM --platform=${BUILDPLATFORM:-local} docker.io/library/golang:1.26 AS build
 WORKDIR /src
 COPY . .
 ARG GOPROXY=""
@@ -23,7 +23,7 @@ RUN --mount=type=cache,target=/cache \
  && if [ "$BUILT_IN_AGENTS" != false ]; then go build -C agents -ldflags "-s -w" -o /out/ ./cmd/ha-sidecar-agent; fi
 
 # Without the flag, buildah keeps the platform of the stage above.
-FROM --platform=$TARGETPLATFORM $BASE AS agents
+FROM --platform=$TARGETPLATFORM docker.io/library/debian:12-slim AS agents
 
 # The Azure agent imports a small part of the SDK. dpkg and the byte compiler skip the rest.
 RUN azure=/usr/lib/python3/dist-packages/azure used='common core identity profiles mgmt/compute mgmt/core mgmt/network' \

@@ -47,7 +47,14 @@ use_host_go() {
 }
 [ "${BUILDER:-}" != host ] || use_host_go
 
-for argument in BUILDER BASE VERSION BUILT_IN_AGENTS; do
+# base_stage_on STAGE IMAGE replaces the image that the Dockerfile names for a stage.
+base_stage_on() {
+  build+=(--build-context "$(awk -v stage="$1" '$1 == "FROM" && $NF == stage {print $(NF-2)}' Dockerfile)=docker-image://$2")
+}
+[ -z "${BUILDER:-}" ] || base_stage_on build "$BUILDER"
+[ -z "${BASE:-}" ] || base_stage_on agents "$BASE"
+
+for argument in VERSION BUILT_IN_AGENTS; do
   [ -z "${!argument:-}" ] || build+=(--build-arg "$argument=${!argument}")
 done
 [ -z "${PLATFORM:-}" ] || build+=(--platform "$PLATFORM")
