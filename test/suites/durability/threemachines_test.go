@@ -21,8 +21,15 @@ import (
 
 var (
 	runsWithDefaults = flag.Int("runs-with-defaults", 0, "number of power cuts on three machines in the cases with the defaults; 0 for as many as -runs")
+	etcdTimers       = flag.String("etcd", "k3s", "whose timers etcd has on three machines: k3s or default")
 	logsDir          = flag.String("logs", "", "absolute path of a directory that keeps the logs of the three machines, in CASE/NODE")
 )
+
+// etcdArgs has the values of -etcd.
+var etcdArgs = map[string][]string{
+	"default": nil,
+	"k3s":     {"etcd=--heartbeat-interval=500", "etcd=--election-timeout=5000"},
+}
 
 // setup is a case of the benchmark on three machines.
 type setup struct {
@@ -52,6 +59,9 @@ type threeMachines struct {
 func TestPowerCutsOnThreeMachines(t *testing.T) {
 	if *runs < 1 || *runsWithDefaults < 0 {
 		t.Fatal("give at least one run")
+	}
+	if _, known := etcdArgs[*etcdTimers]; !known {
+		t.Fatalf("-etcd=%s: give k3s or default", *etcdTimers)
 	}
 
 	for _, s := range []setup{
@@ -101,7 +111,7 @@ func (s setup) config(t *testing.T) rig.Config {
 		Real: true, ControlPlaneOnNodes: true, Dir: rig.TempDir(t), Nodes: 3, Replicas: 2, Images: []string{postgres.Image},
 		FeatureGates: "CSIVolumeHealth=false", SidecarArgs: []string{freeMoves}, Values: []string{"failover.mode=enforce"},
 		// At this level, the log tells why an attach or a pod was late.
-		ClusterArgs: []string{"kube-controller-manager=--v=2"},
+		ClusterArgs: append([]string{"kube-controller-manager=--v=2"}, etcdArgs[*etcdTimers]...),
 	}
 	if s.lease {
 		cfg.Values = append(cfg.Values, "failover.nodeFailure=lease")
