@@ -953,7 +953,7 @@ spec:
             - --health-interval=30s
             - --health-confirm-after=10s
             - --leader-election-lease-duration=15s
-            - --leader-election-renew-deadline=10s
+            - --leader-election-renew-deadline=12s
             - --leader-election-retry-period=2s
             - --v=2
           env:

@@ -918,7 +918,7 @@ spec:
             - --health-confirmations=3
             - --health-confirm-after=10s
             - --leader-election-lease-duration=15s
-            - --leader-election-renew-deadline=10s
+            - --leader-election-renew-deadline=12s
             - --leader-election-retry-period=2s
             - --v=2
           env:

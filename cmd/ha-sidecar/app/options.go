@@ -15,6 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/capacity"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/nodedeployment"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
 
@@ -120,7 +121,7 @@ func NewOptions() *Options {
 			EvictDeadline: time.Minute, EvictGraceMax: 30 * time.Second, NodeFailure: nodeNotReady, ReconnectTimeout: time.Minute, RequireProof: true,
 		},
 		Leader: LeaderOptions{
-			Enabled: true, LeaseDuration: 15 * time.Second, RenewDeadline: 10 * time.Second, RetryPeriod: 2 * time.Second,
+			Enabled: true, LeaseDuration: leader.DefaultLeaseDuration, RenewDeadline: leader.DefaultRenewDeadline, RetryPeriod: leader.DefaultRetryPeriod,
 		},
 		Provisioner: ProvisionerOptions{
 			ImmediateTopology: true, PreventVolumeModeConversion: true, VolumeNamePrefix: "pvc", VolumeNameUUIDLength: -1,

@@ -33,7 +33,7 @@ enable-capacity=false enable-node-watcher=false enable-pprof=false enable-volume
 extra-modify-metadata=false failover-mode=observe failover-scope=all feature-gates= fence=none fence-addresses=[] groupsnapshot-name-prefix=groupsnapshot
 groupsnapshot-name-uuid-length=-1 handle-volume-inuse-error=true health-confirm-after=10s health-confirmations=3 health-interval=30s hold-off=15s http-endpoint=
 immediate-topology=true kube-api-burst=0 kube-api-capacity-burst=0 kube-api-capacity-qps=0 kube-api-qps=0 kubeconfig= leader-election=true leader-election-labels=
-leader-election-lease-duration=15s leader-election-namespace= leader-election-renew-deadline=10s leader-election-retry-period=2s lease-grace=20s legacy-abnormal=report
+leader-election-lease-duration=15s leader-election-namespace= leader-election-renew-deadline=12s leader-election-retry-period=2s lease-grace=20s legacy-abnormal=report
 list-volumes-interval=0s maintenance-timeout=5m0s manual-detach-delay=0s master= max-entries=0 max-failing-nodes=20% max-grpc-log-length=-1 max-silent-nodes= metrics-address=
 metrics-path=/metrics modify-timeout=0s monitor-interval=0s moves-per-minute=120 node-deployment=false node-deployment-base-delay=20s
 node-deployment-immediate-binding=true node-deployment-max-delay=1m0s node-failure=notready node-list-add-interval=1m0s nodecontroller-eviction-timeout=5m0s
@@ -59,7 +59,7 @@ func TestFlagsOfCluster(t *testing.T) {
 	want := strings.Fields(`
 class-fences=[] drivers=[] enable-pprof=false evict-deadline=1m0s evict-grace-max=30s failover-mode=observe failover-scope=all fence-addresses=[] health-confirm-after=10s health-interval=30s hold-off=15s
 http-endpoint= kube-api-burst=0 kube-api-qps=0 kubeconfig= leader-election-labels= leader-election-lease-duration=15s leader-election-namespace=
-leader-election-renew-deadline=10s leader-election-retry-period=2s lease-grace=20s maintenance-timeout=5m0s max-failing-nodes=20% max-silent-nodes= metrics-path=/metrics moves-per-minute=120 node-failure=notready
+leader-election-renew-deadline=12s leader-election-retry-period=2s lease-grace=20s maintenance-timeout=5m0s max-failing-nodes=20% max-silent-nodes= metrics-path=/metrics moves-per-minute=120 node-failure=notready
 override-eviction-webhooks=false override-pdb=false power-config= reconnect-timeout=1m0s require-proof=true storm-cooldown=5m0s suspect-for=10m0s trust-node-deletion=false trust-shutdown-taint=auto
 workload-backoff-initial=1m0s workload-backoff-max=30m0s workload-free-moves=3`)
 	if diff := cmp.Diff(want, got); diff != "" {

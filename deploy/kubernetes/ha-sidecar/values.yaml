@@ -153,7 +153,8 @@ monitoring:
 
 leaderElection:
   leaseDuration: 15s
-  renewDeadline: 10s
+  # -- How long the leader acts without a renewal. It outlasts an election of etcd with the timers of k3s.
+  renewDeadline: 12s
   retryPeriod: 2s
 
 serviceAccount:

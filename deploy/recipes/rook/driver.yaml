@@ -4,7 +4,7 @@ spec:
   # The fence needs the socket and the sidecar of csi-addons.
   deployCsiAddons: true
   # With the default of 137 seconds, a failover waits that long if the failed node had the leader.
-  leaderElection: {leaseDuration: 15, renewDeadline: 10, retryPeriod: 2}
+  leaderElection: {leaseDuration: 15, renewDeadline: 12, retryPeriod: 2}
   # Its key "attacher" names the image of the Dockerfile beside this file.
   imageSet: {name: ha-sidecar-images}
   controllerPlugin:

@@ -3,6 +3,7 @@ package leader
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -76,6 +77,53 @@ func TestSlowRenewalCountsFromItsStart(t *testing.T) {
 		}
 		r.stop()
 	})
+}
+
+// While etcd has no leader, it drops each write, and a read waits for the election.
+func TestLeaderOutlastsAnElectionOfEtcd(t *testing.T) {
+	for _, election := range []time.Duration{time.Second, 5 * time.Second, 7 * time.Second, etcdElection} {
+		for _, sinceRenewal := range []time.Duration{time.Millisecond, DefaultRetryPeriod / 2, DefaultRetryPeriod - time.Millisecond} {
+			t.Run(fmt.Sprintf("%v, from %v after a renewal", election, sinceRenewal), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					s := newServer()
+					cfg := config(&link{server: s}, "me", "a", "b")
+					cfg.LeaseDuration, cfg.RenewDeadline, cfg.RetryPeriod = DefaultLeaseDuration, DefaultRenewDeadline, DefaultRetryPeriod
+					r := s.startWith(t, cfg, awaitEnd)
+					<-r.leads
+
+					time.Sleep(3*DefaultRetryPeriod + sinceRenewal)
+					r.link.on(electUntil(time.Now().Add(election), cfg.RenewDeadline/2))
+					time.Sleep(election + DefaultLeaseDuration)
+
+					if err := r.end(); err != nil {
+						t.Errorf("Run() = %v, want that it led until its shutdown", err)
+					}
+				})
+			})
+		}
+	}
+}
+
+// electUntil returns the hook of a server whose etcd has no leader until the given time.
+func electUntil(elected time.Time, requestTimeout time.Duration) func(context.Context, string, string) error {
+	return func(ctx context.Context, verb, _ string) error {
+		if !time.Now().Before(elected) {
+			return nil
+		}
+
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+		if verb != "get" {
+			return hang(ctx, "", "")
+		}
+
+		select {
+		case <-time.After(time.Until(elected)):
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 func TestLostReturnsAtOnceWhateverHangs(t *testing.T) {

@@ -144,10 +144,12 @@ type replica struct {
 // start runs a replica whose work ends with its context.
 func (s *server) start(t *testing.T, identity string, leases ...string) *replica {
 	t.Helper()
-	return s.startWith(t, config(&link{server: s}, identity, leases...), func(ctx context.Context) error {
-		<-ctx.Done()
-		return nil
-	})
+	return s.startWith(t, config(&link{server: s}, identity, leases...), awaitEnd)
+}
+
+func awaitEnd(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
 }
 
 func (s *server) startWith(t *testing.T, cfg Config, work func(context.Context) error) *replica {

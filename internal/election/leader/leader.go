@@ -25,6 +25,17 @@ import (
 	"k8s.io/utils/clock"
 )
 
+// The timers that the commands have by default.
+const (
+	DefaultLeaseDuration = 15 * time.Second
+	DefaultRetryPeriod   = 2 * time.Second
+	// DefaultRenewDeadline outlasts an election of etcd that begins just before a renewal. Kubernetes' usual 10 s do not.
+	DefaultRenewDeadline = DefaultRetryPeriod + etcdElection
+
+	// etcdElection is the longest wait for a candidate with the election timeout of k3s, which is 5 s.
+	etcdElection = 10 * time.Second
+)
+
 // ErrLost is returned by Run when a held lease has expired or has another holder. The caller must stop
 // writing.
 var ErrLost = errors.New("leadership lost")

@@ -24,7 +24,7 @@ const defaultLeaseDuration = 15 * time.Second
 
 // defaultElection undoes the short leases of the shared rig.
 var defaultElection = []string{
-	"--leader-election-lease-duration=" + defaultLeaseDuration.String(), "--leader-election-renew-deadline=10s", "--leader-election-retry-period=2s",
+	"--leader-election-lease-duration=" + defaultLeaseDuration.String(), "--leader-election-renew-deadline=12s", "--leader-election-retry-period=2s",
 }
 
 // The standby waits for one lease only: it acquires the others right after its own.

@@ -216,6 +216,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"page in maintenance":  {in(outage+"pager", "pageInMaintenanceAfter")},
 		"sound node":           {in(outage+"recovery", "soundAfter")},
 		"leader lease":         {flag("leader-election-lease-duration")},
+		"renew deadline":       {flag("leader-election-renew-deadline")},
 		"standby warm-up":      {in(node+"standby", "standbyWarmUp"), in(node+"standby", "returnWithin")},
 		"connection check":     {in("internal/base/kube/pings", "pingAfter")},
 		"sidecar timeout":      {in("internal/election/coverage/leases", "GoneAfter")},
