@@ -32,6 +32,8 @@ type world struct {
 	version, osImage string
 	labels           []string
 	objects          []runtime.Object
+	// namespace is that of each later database and budget.
+	namespace string
 	// failures are the answers to the requests for some resources.
 	failures map[string]error
 }
@@ -86,9 +88,9 @@ func (w *world) pod(namespace, name, node, ownerKind string, labels ...string) *
 
 // database adds a pod with a volume, which is local if driver is empty, and needs nodes with these labels.
 func (w *world) database(name, node, driver string, needs ...string) (*v1.Pod, *v1.PersistentVolume) {
-	pod := w.pod("shop", name, node, "StatefulSet", "app="+name)
+	pod := w.pod(w.namespace, name, node, "StatefulSet", "app="+name)
 	pod.Spec.Volumes = []v1.Volume{{Name: "data", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: name}}}}
-	add(w, &v1.PersistentVolumeClaim{ObjectMeta: meta("shop", name), Spec: v1.PersistentVolumeClaimSpec{VolumeName: name}})
+	add(w, &v1.PersistentVolumeClaim{ObjectMeta: meta(w.namespace, name), Spec: v1.PersistentVolumeClaimSpec{VolumeName: name}})
 	pv := add(w, &v1.PersistentVolume{ObjectMeta: meta("", name)})
 	pv.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}
 	if driver == "" {
@@ -105,7 +107,7 @@ func (w *world) database(name, node, driver string, needs ...string) (*v1.Pod, *
 
 func (w *world) budget(pod string, allowed int32) {
 	add(w, &policyv1.PodDisruptionBudget{
-		ObjectMeta: meta("shop", pod),
+		ObjectMeta: meta(w.namespace, pod),
 		Spec:       policyv1.PodDisruptionBudgetSpec{Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": pod}}},
 		Status:     policyv1.PodDisruptionBudgetStatus{DisruptionsAllowed: allowed, DesiredHealthy: 1, CurrentHealthy: 1 + allowed},
 	})
@@ -121,10 +123,15 @@ func hostPath(path string) v1.Volume {
 	return v1.Volume{Name: "host", VolumeSource: v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: path}}}
 }
 
-// serve makes the cluster the current one. The test fails if the command writes, watches or asks for a Secret.
+// serve makes the cluster the current one.
 func serve(t *testing.T, build func(*world)) {
 	t.Helper()
-	w := &world{}
+	t.Setenv("KUBECONFIG", kubeconfigFor(t, apiServerOf(t, build)))
+}
+
+// apiServerOf fails the test if the command writes, watches or asks for a Secret.
+func apiServerOf(t testing.TB, build func(*world)) http.Handler {
+	w := &world{namespace: "shop"}
 	build(w)
 	api := &fakeapi.Connection{Server: fakeapi.NewWithLog(w.objects...), Intercept: func(r fakeapi.Request, serve func() error) error {
 		if !slices.Contains([]string{"LIST", "GET"}, r.Method) || r.Resource == "secrets" {
@@ -135,7 +142,7 @@ func serve(t *testing.T, build func(*world)) {
 		}
 		return serve()
 	}}
-	server := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, req *http.Request) {
+	return http.HandlerFunc(func(out http.ResponseWriter, req *http.Request) {
 		resp, err := api.RoundTrip(req)
 		if err != nil {
 			t.Error(err)
@@ -144,16 +151,23 @@ func serve(t *testing.T, build func(*world)) {
 		maps.Copy(out.Header(), resp.Header)
 		out.WriteHeader(resp.StatusCode)
 		io.Copy(out, resp.Body)
-	}))
+	})
+}
+
+// kubeconfigFor starts a server, and returns the path of a kubeconfig that names it.
+func kubeconfigFor(t testing.TB, api http.Handler) string {
+	t.Helper()
+	server := httptest.NewServer(api)
 	t.Cleanup(server.Close)
+
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
 	const format = "{current-context: c, contexts: [{name: c, context: {cluster: c}}], clusters: [{name: c, cluster: {server: %q}}]}"
 	must(t, os.WriteFile(kubeconfig, fmt.Appendf(nil, "---\n"+format, server.URL), 0o600))
-	t.Setenv("KUBECONFIG", kubeconfig)
+	return kubeconfig
 }
 
 // run fails unless the command exits with code.
-func run(t *testing.T, code int, args ...string) (stdout, stderr string) {
+func run(t testing.TB, code int, args ...string) (stdout, stderr string) {
 	t.Helper()
 	var out, errs strings.Builder
 	cmd := New()
@@ -186,7 +200,7 @@ func contentOf(t *testing.T, path string) string {
 	return string(content)
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

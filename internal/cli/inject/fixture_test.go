@@ -17,21 +17,21 @@ import (
 // fixtures are the files in testdata, without .yaml.
 var fixtures = []string{"chart", "share", "local"}
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-func contentOf(t *testing.T, file string) string {
+func contentOf(t testing.TB, file string) string {
 	t.Helper()
 	data, err := os.ReadFile(file)
 	must(t, err)
 	return string(data)
 }
 
-func fixture(t *testing.T, name string) string { return contentOf(t, "testdata/"+name+".yaml") }
+func fixture(t testing.TB, name string) string { return contentOf(t, "testdata/"+name+".yaml") }
 
 func run(input string, args ...string) (stdout, stderr string, code int) {
 	var out, errs strings.Builder
@@ -45,7 +45,7 @@ func run(input string, args ...string) (stdout, stderr string, code int) {
 	return out.String(), errs.String(), code
 }
 
-func inject(t *testing.T, input string, args ...string) string {
+func inject(t testing.TB, input string, args ...string) string {
 	t.Helper()
 	stdout, stderr, code := run(input, args...)
 	if code != 0 {

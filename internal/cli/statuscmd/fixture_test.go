@@ -43,7 +43,7 @@ const rbd = "rbd.csi.ceph.com"
 // fixture is an API server with Leases and pods, and the kubelets that forward ports to programs in them. Set
 // its fields before a command runs.
 type fixture struct {
-	t      *testing.T
+	t      testing.TB
 	leases []*coordinationv1.Lease
 	pods   []*v1.Pod
 	// programs are the addresses that listen at NAMESPACE/POD:PORT.
@@ -59,13 +59,13 @@ type fixture struct {
 }
 
 // newFixture sets KUBECONFIG to a file whose context has the namespace shop.
-func newFixture(t *testing.T) *fixture {
+func newFixture(t testing.TB) *fixture {
 	f := &fixture{t: t, programs: map[string]string{}, faults: map[string]http.HandlerFunc{}}
 	setKubeconfig(t, "{server: '"+serve(t, f).URL+"'}", "{}")
 	return f
 }
 
-func serve(t *testing.T, h http.Handler) *httptest.Server {
+func serve(t testing.TB, h http.Handler) *httptest.Server {
 	server := httptest.NewUnstartedServer(h)
 	server.Config.BaseContext = func(net.Listener) context.Context { return t.Context() }
 	server.Start()
@@ -73,7 +73,7 @@ func serve(t *testing.T, h http.Handler) *httptest.Server {
 	return server
 }
 
-func setKubeconfig(t *testing.T, cluster, user string) {
+func setKubeconfig(t testing.TB, cluster, user string) {
 	t.Setenv("KUBERNETES_SERVICE_HOST", "") // a pod's ServiceAccount would stand in for an empty file
 	t.Setenv("KUBECONFIG", writeFile(t, fmt.Sprintf(`
 clusters: [{name: test, cluster: %s}]
@@ -84,7 +84,7 @@ contexts:
 current-context: shop`, cluster, user)))
 }
 
-func writeFile(t *testing.T, content string) string {
+func writeFile(t testing.TB, content string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
