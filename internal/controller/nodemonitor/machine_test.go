@@ -19,13 +19,13 @@ const handle = volume.Handle("vol/1")
 // machine is a host whose kubelet has one volume. Its /sys, /proc and /dev are ordinary directories, laid
 // out as by Linux 6.1.
 type machine struct {
-	t *testing.T
+	t testing.TB
 	*host
 	// path is the volume's mount point.
 	path string
 }
 
-func newMachine(t *testing.T) *machine {
+func newMachine(t testing.TB) *machine {
 	t.Helper()
 	top := t.TempDir()
 	m := &machine{t: t, path: filepath.Join(top, "pods/uid-1/volumes/kubernetes.io~csi/pv-1/mount"), host: &host{

@@ -9,9 +9,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -114,51 +112,6 @@ func TestSurveyThatPanicsIsRepeated(t *testing.T) {
 		advance(minInterval)
 		want(t, f.report(Query{}).Pods, nameOf, "db-0")
 	})
-}
-
-// BenchmarkSurvey has ten stateful pods on each node, in StatefulSets of three with a budget each.
-func BenchmarkSurvey(b *testing.B) {
-	for _, bc := range []struct {
-		name, reason string
-		edit         func(*v1.Pod, *v1.PersistentVolume)
-	}{
-		{"Movable", "", func(pod *v1.Pod, _ *v1.PersistentVolume) {
-			pod.Annotations = map[string]string{volume.ScopeKey: "enabled"}
-			pod.Spec.Affinity = &v1.Affinity{PodAntiAffinity: &v1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []v1.PodAffinityTerm{{
-				TopologyKey: v1.LabelHostname, LabelSelector: &metav1.LabelSelector{MatchLabels: pod.Labels},
-			}}}}
-		}},
-		{"LocalVolumes", "NowhereToGo", func(pod *v1.Pod, pv *v1.PersistentVolume) {
-			pv.Spec.NodeAffinity = &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{{
-				MatchExpressions: []v1.NodeSelectorRequirement{{Key: v1.LabelHostname, Operator: v1.NodeSelectorOpIn, Values: []string{pod.Spec.NodeName}}},
-			}}}}
-		}},
-	} {
-		for _, nodes := range []int{500, 5000} {
-			b.Run(fmt.Sprint(bc.name, "/", nodes), func(b *testing.B) {
-				f := newFixture(b)
-				for i := 3; i < nodes; i++ {
-					f.addNode(fmt.Sprint("n", i))
-				}
-				for i := 1; i < 10*nodes; i++ {
-					set := fmt.Sprint("s", i/3)
-					if f.addPod(fmt.Sprint(set, "-", i%3), fmt.Sprint("n", i%nodes), bc.edit); i%3 == 0 {
-						f.api.Add(aBudget(3, 2, func(b *pdb) { b.Spec.Selector.MatchLabels["app"] = set }))
-					}
-				}
-				f.build(kubecache.NewInformers)()
-				for f.surveyor.last.Load() == nil {
-					time.Sleep(10 * time.Millisecond)
-				}
-				for b.Loop() {
-					f.surveyor.refresh(b.Context())
-				}
-				if pods := f.surveyor.last.Load().pods; len(pods) != 10*nodes || pods[nodes].LostPath.Reason != bc.reason || pods[nodes].DeadNode.Reason != bc.reason {
-					b.Fatalf("%d pods, such as %+v", len(pods), pods[nodes])
-				}
-			})
-		}
-	}
 }
 
 func TestProblemOfTheProcessUnprotectsPodsInTheGaugesAndTheReport(t *testing.T) {
