@@ -71,6 +71,7 @@ bench-cache: $(BIN)/benchcache
 
 ##
 ## Without a cluster.
-##   growth          The CPU of a plan and of the outages, at a usual size and at ten times that. 2 min.
+##   growth          The CPU of each feature that has a growth_test.go, at a usual size and at ten times that. 5 min.
+##                   Needs Linux.
 bench-growth:
-	CGO_ENABLED=0 $(GO) test -vet=off -p 1 -run '^$$' -bench '^BenchmarkGrowth$$' -benchtime 5x ./internal/plan ./internal/report/outage
+	CGO_ENABLED=0 $(GO) test -vet=off -p 1 -run '^$$' -bench '^BenchmarkGrowth$$' -benchtime 5x $(sort $(dir $(shell find ./internal ./pkg -name growth_test.go)))
