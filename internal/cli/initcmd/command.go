@@ -5,6 +5,7 @@
 //	plan.go       turns the result into a plan, in a pure function
 //	platforms.go  recognizes the distribution, and what each node runs on
 //	storage.go    proposes fences for the classes, and finds the pods that cannot move
+//	hosts.go      finds the nodes that a volume may fit
 //	sidecar.go    names inject for the drivers that it fits
 //	values.go     chooses the values
 //	power.go      chooses the entries of the power file

@@ -33,6 +33,7 @@ type planner struct {
 	plan
 	distribution distribution
 	machines     []machine
+	hosts        hosts
 	// fences are the lines of cluster.fences.
 	fences []setting
 }
@@ -42,6 +43,7 @@ func makePlan(c *cluster, o options) plan {
 	for _, node := range c.nodes {
 		p.machines = append(p.machines, machine{node, platformOf(node, c.csiNodes[node.Name], o.agent)})
 	}
+	p.hosts = indexHosts(p.machines)
 	p.entries = entriesFor(p.machines)
 	p.unprotected = []string{"Every pod, until failover.mode is enforce. The pods of a hung or dead node also need a fence, and these files declare none."}
 	p.checkInputs()

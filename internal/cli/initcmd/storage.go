@@ -187,17 +187,20 @@ func (p *planner) findObstacle(pod *v1.Pod, claims []move.Claim) string {
 
 // hasOtherNode goes by the node affinity of the volumes alone.
 func (p *planner) hasOtherNode(pod *v1.Pod, claims []move.Claim) bool {
+	var selectors []*v1.NodeSelector
 	var required []*nodeaffinity.LazyErrorNodeSelector
 	for _, claim := range claims {
 		if affinity := claim.PV.Spec.NodeAffinity; affinity != nil && affinity.Required != nil {
+			selectors = append(selectors, affinity.Required)
 			required = append(required, nodeaffinity.NewLazyErrorNodeSelector(affinity.Required))
 		}
 	}
-	return len(required) == 0 || slices.ContainsFunc(p.machines, func(m machine) bool {
+
+	return len(required) == 0 || slices.ContainsFunc(p.hosts.candidates(selectors), func(node *v1.Node) bool {
 		excludes := func(s *nodeaffinity.LazyErrorNodeSelector) bool {
-			matches, _ := s.Match(m.Node) // an invalid term matches no node
+			matches, _ := s.Match(node) // an invalid term matches no node
 			return !matches
 		}
-		return m.Name != pod.Spec.NodeName && m.platform.name != serverless.name && !slices.ContainsFunc(required, excludes)
+		return node.Name != pod.Spec.NodeName && !slices.ContainsFunc(required, excludes)
 	})
 }
