@@ -118,8 +118,18 @@ func (k *knownFilesystems) of(handle volume.Handle) (filesystems []knownFilesyst
 	return filesystems, seen
 }
 
-func (k *knownFilesystems) wasMountOf(handle volume.Handle, m *mountinfo.Info) bool {
-	return k.contains(func(f *knownFilesystem) bool { return f.handle == handle && f.mountedBy(m) })
+// byVolume returns the filesystems that have not ended.
+func (k *knownFilesystems) byVolume() map[volume.Handle][]filesystem {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	filesystems := map[volume.Handle][]filesystem{}
+	for _, f := range k.all {
+		if !f.ended {
+			filesystems[f.handle] = append(filesystems[f.handle], f.filesystem)
+		}
+	}
+	return filesystems
 }
 
 // hasDevice reports whether a block device is known to be that of some volume.

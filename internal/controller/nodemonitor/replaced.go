@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/moby/sys/mountinfo"
@@ -53,17 +54,19 @@ func (h *host) addReplaced(found map[volume.Handle][]target, foreign []*mountinf
 	}
 
 	// Search the containers of each target's pod for another filesystem of the same volume.
+	byPod := h.groupByPod(unknown)
+	known := h.known.byVolume()
 	err := h.eachNamespace(func(process string, mounts []*mountinfo.Info) {
-		pods := podsOf(mounts)
-		for t, handle := range unknown {
-			podUID, _, _ := strings.Cut(strings.TrimPrefix(t.path, h.kubeletDir+"/pods/"), "/")
-			if !pods.Has(podUID) {
-				continue
-			}
+		var targets []*target
+		for podUID := range podsOf(mounts) {
+			targets = append(targets, byPod[podUID]...)
+		}
+
+		for _, t := range targets {
 			for path, m := range topmost(mounts) {
 				// After a restart of the monitor, only the source links the two mounts.
 				sameSource := m.FSType == t.mount.FSType && m.Source == t.mount.Source
-				earlier := sameSource || h.known.wasMountOf(handle, m)
+				earlier := sameSource || slices.ContainsFunc(known[unknown[t]], func(f filesystem) bool { return f.mountedBy(m) })
 				if earlier && !inUse.Has(numberOf(m)) {
 					t.replaced = append(t.replaced, target{path: filepath.Join(process, "root", path), mount: m, stagedReadOnly: t.stagedReadOnly, inContainer: true})
 				}
@@ -78,6 +81,16 @@ func (h *host) addReplaced(found map[volume.Handle][]target, foreign []*mountinf
 			h.current.Insert(podMountOf(*t))
 		}
 	}
+}
+
+// groupByPod returns the targets by the UID of their pod.
+func (h *host) groupByPod(targets map[*target]volume.Handle) map[string][]*target {
+	byPod := map[string][]*target{}
+	for t := range targets {
+		podUID, _, _ := strings.Cut(strings.TrimPrefix(t.path, h.kubeletDir+"/pods/"), "/")
+		byPod[podUID] = append(byPod[podUID], t)
+	}
+	return byPod
 }
 
 // podsOf returns the UID of the pod whose container has the mounts, among other names. The kubelet gives a
