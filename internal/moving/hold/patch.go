@@ -32,10 +32,17 @@ func (h Hold) Extend(more []volume.HeldVolume, now metav1.Time) (*nodepatch.Patc
 	}
 
 	rec.BootID = cmp.Or(h.node.Status.NodeInfo.BootID, rec.BootID)
+
+	positions := map[string]int{}
+	for i, held := range slices.Backward(rec.Volumes) {
+		positions[held.PV] = i
+	}
+
 	for _, v := range more {
-		i := slices.IndexFunc(rec.Volumes, func(held volume.HeldVolume) bool { return held.PV == v.PV })
-		if i < 0 {
+		i, isHeld := positions[v.PV]
+		if !isHeld {
 			v.Time = now
+			positions[v.PV] = len(rec.Volumes)
 			rec.Volumes = append(rec.Volumes, v)
 			continue
 		}

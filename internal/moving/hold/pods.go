@@ -14,8 +14,10 @@ import (
 // KeepsFromStarting reports whether a pod of the node has never had a volume, and cannot get it while the hold lasts.
 // The caller knows that the volume has no VolumeAttachment there. Such a pod has nothing that needs a fence.
 func (h Hold) KeepsFromStarting(pod *v1.Pod, drivers volume.Drivers, handle volume.Handle) bool {
-	ofDriver := func(v volume.HeldVolume) bool { return drivers.DriverOf(v.Handle) == drivers.DriverOf(handle) }
-	if handle == "" || !slices.ContainsFunc(h.Fenced(), ofDriver) {
+	isFencedOfDriver := func(v volume.HeldVolume) bool {
+		return v.Fenced && drivers.DriverOf(v.Handle) == drivers.DriverOf(handle)
+	}
+	if handle == "" || !slices.ContainsFunc(h.Record.Volumes, isFencedOfDriver) {
 		return false
 	}
 

@@ -35,7 +35,8 @@ type Hold struct {
 	node   *v1.Node
 	driver string
 	// listed and fenced index the record by PersistentVolume, since each move of a full node asks about its own.
-	listed, fenced sets.Set[string]
+	listed map[string][]volume.HeldVolume
+	fenced sets.Set[string]
 }
 
 // Of reads driver's hold on a node, which may be nil.
@@ -49,11 +50,11 @@ func Of(node *v1.Node, driver string) Hold {
 	return h
 }
 
-func index(record volume.HoldRecord) (listed, fenced sets.Set[string]) {
-	listed = sets.New[string]()
+func index(record volume.HoldRecord) (listed map[string][]volume.HeldVolume, fenced sets.Set[string]) {
+	listed = map[string][]volume.HeldVolume{}
 	fenced = sets.New[string]()
 	for _, v := range record.Volumes {
-		listed.Insert(v.PV)
+		listed[v.PV] = append(listed[v.PV], v)
 		if v.Fenced {
 			fenced.Insert(v.PV)
 		}
@@ -109,7 +110,7 @@ func RecordChanged(before, after *v1.Node, driver string) bool {
 func IsKey(key string) bool { return strings.HasPrefix(key, volume.HoldKey("")) }
 
 // Lists reports whether the node is held for a PersistentVolume.
-func (h Hold) Lists(pv string) bool { return h.listed.Has(pv) }
+func (h Hold) Lists(pv string) bool { return len(h.listed[pv]) > 0 }
 
 // Fenced returns the volumes that the record marks as fenced, even if the node has rebooted since.
 func (h Hold) Fenced() []volume.HeldVolume {
@@ -140,7 +141,7 @@ func (h Hold) Covers(pvs []string, fenced bool) bool {
 	if fenced {
 		return h.FencedThisBoot().HasAll(pvs...)
 	}
-	return h.listed.HasAll(pvs...)
+	return !slices.ContainsFunc(pvs, func(pv string) bool { return !h.Lists(pv) })
 }
 
 // BlocksPublish reports whether the node may have a fenced mount. A publish of that volume could revive the mount, and

@@ -143,7 +143,7 @@ func (h Hold) hasNoOldMount(v volume.HeldVolume, e Evidence) bool {
 
 // IsCleanOf reports whether the hold has a volume as fenced, and nothing of it is left on the node.
 func (h Hold) IsCleanOf(pv string, e Evidence) bool {
-	return slices.ContainsFunc(h.Fenced(), func(v volume.HeldVolume) bool { return v.PV == pv && v.Handle != "" && h.hasNoOldMount(v, e) })
+	return slices.ContainsFunc(h.listed[pv], func(v volume.HeldVolume) bool { return v.Fenced && v.Handle != "" && h.hasNoOldMount(v, e) })
 }
 
 // awaitsRecovery reports whether a volume still fails on the node, and can recover while the node is held. It cannot
