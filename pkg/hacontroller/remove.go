@@ -71,13 +71,14 @@ func (hac *HAController) removePod(ctx context.Context, l *live, op *operation, 
 		return hac.forceDelete(ctx, pod, &pod.ResourceVersion, note)
 	}
 
-	if err := hac.markDisrupted(ctx, op, pod, v1.PodFailed); err != nil {
+	marked, err := hac.markDisrupted(ctx, op, pod, v1.PodFailed)
+	if err != nil {
 		return false, err
 	}
 
 	deleted, err = hac.forceDelete(ctx, pod, nil, note)
 	alreadyGone := !deleted && err == nil
-	if alreadyGone && !kube.Finished(pod) {
+	if alreadyGone && marked {
 		// A StatefulSet deletes a pod as soon as it is marked Failed, and may be faster.
 		deleted = true
 		hac.reportDeleted(pod, note)
@@ -87,20 +88,22 @@ func (hac *HAController) removePod(ctx context.Context, l *live, op *operation, 
 
 // markDisrupted reports the disruption to the owner of an unfinished pod. This is a courtesy: if the
 // update is not permitted, the pod is still deleted.
-func (hac *HAController) markDisrupted(ctx context.Context, op *operation, pod *v1.Pod, phase v1.PodPhase) error {
+func (hac *HAController) markDisrupted(ctx context.Context, op *operation, pod *v1.Pod, phase v1.PodPhase) (marked bool, err error) {
 	if kube.Finished(pod) {
-		return nil
+		return false, nil
 	}
 
-	err := hac.patchDisruption(ctx, pod, phase, op.describeFailure())
+	err = hac.patchDisruption(ctx, pod, phase, op.describeFailure())
 	switch {
-	case err == nil, apierrors.IsNotFound(err):
-		return nil
+	case err == nil:
+		return true, nil
+	case apierrors.IsNotFound(err):
+		return false, nil
 	case apierrors.IsForbidden(err), apierrors.IsInvalid(err):
 		klog.FromContext(ctx).Error(err, "Failed to mark a pod as disrupted, deleting it anyway", "pod", klog.KObj(pod))
-		return nil
+		return false, nil
 	}
-	return fmt.Errorf("marking pod %s as disrupted: %w", move.PodName(pod), err)
+	return false, fmt.Errorf("marking pod %s as disrupted: %w", move.PodName(pod), err)
 }
 
 // patchDisruption sets the pod's phase and its DisruptionTarget condition, so that Jobs and other owners see a

@@ -137,3 +137,15 @@ func TestDeletionIsReportedIfTheOwnerDeletesTheFailedPodFirst(t *testing.T) {
 		s.wantEvents(1, "ForceDeleted p ")
 	})
 }
+
+// A cache may still show a pod that is gone, also after ha-sidecar has deleted and reported it.
+func TestDeletionIsNotReportedForAPodThatWasGoneBefore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
+		s.client.PrependReactor("patch", "pods", raceOnce(func() { s.remove(podsGVR, "ns", "p") }))
+		s.failover()
+		s.stop()
+		s.exists("va-a-n1", false)
+		s.wantEvents(0, "ForceDeleted p ")
+	})
+}

@@ -45,7 +45,7 @@ func (hac *HAController) beginTermination(ctx context.Context, op *operation, po
 	// Without the condition, the deletion would look like a scale-down, and status would end the pod's outage.
 	// It is set only once, because each change of the pod causes another reconcile.
 	if !kube.IsMarkedForDeletion(pod) {
-		if err := hac.markDisrupted(ctx, op, pod, pod.Status.Phase); err != nil {
+		if _, err := hac.markDisrupted(ctx, op, pod, pod.Status.Phase); err != nil {
 			return err
 		}
 	}
