@@ -73,9 +73,11 @@ func readCluster(ctx context.Context, client kubernetes.Interface, clk clock.Pas
 		volumes:    byKey[v1.PersistentVolume](core.PersistentVolumes()),
 		namespaces: byKey[v1.Namespace](core.Namespaces()), leases: sorted[coordinationv1.Lease](leases), forbidden: forbidden,
 	}
-	if c.reader.Objects, err = move.CachedObjects(caches); err != nil {
+	objects, err := move.CachedObjects(caches)
+	if err != nil {
 		return nil, err
 	}
+	c.reader = move.Reader{Objects: objects}.WithNodes(c.nodes)
 	for _, lease := range c.leases {
 		if coverage.IsCandidate(lease.Name) && lease.Spec.RenewTime != nil && clk.Since(lease.Spec.RenewTime.Time) < coverage.GoneAfter {
 			c.installed = append(c.installed, lease)
