@@ -24,15 +24,19 @@ const (
 	scriptUser = "admin"
 )
 
-// request is one that the API server accepted, by the API server's clock.
+// request is one that the API server has answered, by the API server's clock.
 type request struct {
-	user           string
+	user, action   string
 	received, done time.Time
 }
 
-// auditLog holds the relevant accepted writes in order of arrival, by keys such as
-// "create pods/eviction db-0".
-type auditLog map[string][]request
+// auditLog holds the relevant requests.
+type auditLog struct {
+	// writes are the accepted ones in order of arrival, by keys such as "create pods/eviction db-0".
+	writes map[string][]request
+	// attachDetach are all requests of attachDetachUser.
+	attachDetach []request
+}
 
 // auditEvent is what is read of a line of the log.
 type auditEvent struct {
@@ -55,7 +59,7 @@ type auditEvent struct {
 func readAuditFile(path string) (auditLog, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, err
+		return auditLog{}, err
 	}
 	log, err := readAudit(f)
 	return log, errors.Join(err, f.Close())
@@ -64,23 +68,39 @@ func readAuditFile(path string) (auditLog, error) {
 // readAudit reads a log of JSON lines. A last line that was cut off is an error:
 // the server has ended by then.
 func readAudit(r io.Reader) (auditLog, error) {
-	log := auditLog{}
+	log := auditLog{writes: map[string][]request{}}
 	decoder := json.NewDecoder(bufio.NewReaderSize(r, 1<<20))
 	for {
 		var e auditEvent
 		if err := decoder.Decode(&e); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
-			return nil, fmt.Errorf("reading the audit log: %w", err)
+			return auditLog{}, fmt.Errorf("reading the audit log: %w", err)
 		}
-		if key := e.key(); key != "" {
-			log[key] = append(log[key], request{e.User.Username, e.Received.Time, e.Done.Time})
-		}
+		log.add(&e)
 	}
-	for _, requests := range log {
+	for _, requests := range log.writes {
 		slices.SortFunc(requests, func(a, b request) int { return a.received.Compare(b.received) })
 	}
 	return log, nil
+}
+
+func (l *auditLog) add(e *auditEvent) {
+	if e.Stage != "ResponseComplete" || e.ObjectRef == nil || e.ResponseStatus == nil {
+		return
+	}
+
+	r := request{user: e.User.Username, action: e.action(), received: e.Received.Time, done: e.Done.Time}
+	if r.user == attachDetachUser {
+		l.attachDetach = append(l.attachDetach, r)
+	}
+	if key := e.key(); key != "" {
+		l.writes[key] = append(l.writes[key], r)
+	}
+}
+
+func (e *auditEvent) action() string {
+	return e.Verb + " " + e.ObjectRef.Resource + "/" + e.ObjectRef.Subresource
 }
 
 // The writes that matter.
@@ -94,14 +114,14 @@ const (
 
 // key names an accepted write that matters, and is empty for all else.
 func (e *auditEvent) key() string {
-	if e.Stage != "ResponseComplete" || e.ObjectRef == nil || e.ResponseStatus == nil || e.ResponseStatus.Code/100 != 2 {
+	if e.ResponseStatus.Code/100 != 2 {
 		return ""
 	}
 	if request := (rig.Request{Verb: e.Verb, URI: e.URI}); !request.IsWrite() {
 		return ""
 	}
 
-	action := e.Verb + " " + e.ObjectRef.Resource + "/" + e.ObjectRef.Subresource + " "
+	action := e.action() + " "
 	switch action {
 	case podEviction, podDelete, nodeStatus, nodeSpec, attachmentStatus:
 		return action + e.ObjectRef.Name
@@ -128,7 +148,7 @@ func (l auditLog) sample(s observation) (Sample, error) {
 
 	from := s.begun
 	if !s.givenUp.IsZero() {
-		signal, ok := stored(l[nodeStatus+s.from], s.givenUp, func(user string) bool { return user == controllerUser })
+		signal, ok := stored(l.writes[nodeStatus+s.from], s.givenUp, func(user string) bool { return user == controllerUser })
 		if !ok {
 			return sample, errors.New("the audit log has no status that reports the failure")
 		}
@@ -142,7 +162,7 @@ func (l auditLog) sample(s observation) (Sample, error) {
 	}
 	byRight := func(user string) bool { return strings.HasPrefix(user, s.decider) }
 	for _, key := range first {
-		for _, r := range l[key] {
+		for _, r := range l.writes[key] {
 			if byRight(r.user) && !r.received.Before(from) && (sample.Accepted.IsZero() || r.done.Before(sample.Accepted)) {
 				sample.Accepted = r.done
 			}
@@ -153,7 +173,7 @@ func (l auditLog) sample(s observation) (Sample, error) {
 	}
 
 	var ok bool
-	sample.Attached, ok = stored(l[attachmentStatus+s.attachment], s.attached, func(user string) bool { return strings.HasPrefix(user, sidecarUser) })
+	sample.Attached, ok = stored(l.writes[attachmentStatus+s.attachment], s.attached, func(user string) bool { return strings.HasPrefix(user, sidecarUser) })
 	if !ok || sample.Attached.Before(sample.Accepted) {
 		return sample, errors.New("the audit log has no attachment after the eviction")
 	}

@@ -139,8 +139,9 @@ func TestReadAudit(t *testing.T) {
 		`{"stage":"ResponseStarted","verb":"patch"}`,
 		`{"stage":"ResponseComplete","verb":"get","responseStatus":{"code":200}}`,
 	)
-	want := auditLog{nodeStatus + "b": {{node, at(10), at(40)}, {node, at(30), at(31)}}}
-	if diff := cmp.Diff(want, log, cmp.AllowUnexported(request{})); diff != "" {
+	const action = "update nodes/status"
+	want := map[string][]request{nodeStatus + "b": {{node, action, at(10), at(40)}, {node, action, at(30), at(31)}}}
+	if diff := cmp.Diff(want, log.writes, cmp.AllowUnexported(request{})); diff != "" {
 		t.Errorf("want -, got +\n%s", diff)
 	}
 	if _, err := readAudit(strings.NewReader(line(node, "update nodes status b", 200, 1, 2)[:40])); err == nil {

@@ -40,6 +40,9 @@ type Phase struct {
 	Bars       []Bar    `json:"bars"`
 	Failovers  []Sample `json:"failovers"`
 	Scripted   []Sample `json:"scripted"`
+	// Requests and ScriptRequests are empty where no script is compared.
+	Requests       Requests `json:"requests,omitempty"`
+	ScriptRequests Requests `json:"scriptRequests,omitempty"`
 }
 
 // Row is a line of the table.
@@ -85,6 +88,9 @@ func (p *Phase) print(w io.Writer) {
 	_, _ = fmt.Fprintf(w, "  %-38s %5s %9s %9s %9s\n", "", "n", "p50", "p99", "max")
 	for _, r := range p.Rows {
 		_, _ = fmt.Fprintf(w, "  %-38s %5d %7.3f s %7.3f s %7.3f s\n", r.What, r.N, r.P50, r.P99, r.Max)
+	}
+	if len(p.ScriptRequests) > 0 {
+		printRequests(w, p.Requests, p.ScriptRequests)
 	}
 }
 

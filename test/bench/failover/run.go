@@ -118,6 +118,10 @@ func runPhase(ctx context.Context, out string, p phase) (_ *Phase, err error) {
 	if measured.Scripted, err = log.samples(scripted); err != nil {
 		return nil, fmt.Errorf("the script's moves: %w", err)
 	}
+	if len(scripted) > 0 {
+		measured.Requests = log.requestsDuring(measured.Failovers)
+		measured.ScriptRequests = log.requestsDuring(measured.Scripted)
+	}
 	measured.summarize(p.rows, p.bars)
 	return measured, nil
 }
