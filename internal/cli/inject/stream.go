@@ -12,18 +12,6 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 	kyaml "sigs.k8s.io/kustomize/kyaml/yaml"
-	"sigs.k8s.io/yaml"
-)
-
-// The limits are far above any driver's manifests.
-const (
-	// maxInput is the size of the largest file.
-	maxInput = 64 << 20
-	// maxDocument is that of the largest document, whose tree needs some 50 times as much memory. The API server takes
-	// objects of up to 3 MiB.
-	maxDocument = 8 << 20
-	// maxDepth bounds the nesting. The indentation of the output grows with its square.
-	maxDepth = 200
 )
 
 // document is one YAML document or JSON value. Its text is printed as it came, unless an edit replaces it.
@@ -112,44 +100,6 @@ func joinDocuments(documents []*document) string {
 }
 
 func (d *document) isJSON() bool { return json.Valid([]byte(d.text)) }
-
-// asJSON converts a document that is within the limits.
-func (d *document) asJSON() ([]byte, error) {
-	if len(d.text) > maxDocument {
-		return nil, fmt.Errorf("%s is larger than %d MiB; pass only the driver's manifests, each object as a document of its own", d.place, maxDocument>>20)
-	}
-
-	data := []byte(d.text)
-	if !d.isJSON() {
-		var err error
-		if data, err = yaml.YAMLToJSON(data); err != nil {
-			return nil, fmt.Errorf("%s is no valid Kubernetes object: %w", d.place, err)
-		}
-	}
-
-	if depthOf(data) > maxDepth {
-		return nil, fmt.Errorf("%s is nested more than %d levels deep; pass only the driver's manifests", d.place, maxDepth)
-	}
-	return data, nil
-}
-
-// depthOf returns how deeply valid JSON is nested.
-func depthOf(data []byte) (deepest int) {
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.UseNumber()
-
-	depth := 0
-	for token, err := decoder.Token(); err == nil; token, err = decoder.Token() {
-		switch token {
-		case json.Delim('{'), json.Delim('['):
-			depth++
-		case json.Delim('}'), json.Delim(']'):
-			depth--
-		}
-		deepest = max(deepest, depth)
-	}
-	return deepest
-}
 
 // rewrite changes the document's tree. The new text keeps the format, the comments and the line endings.
 func (d *document) rewrite(change func(root *kyaml.RNode) error) error {

@@ -85,10 +85,13 @@ func TestInputBeyondTheLimitsIsRefused(t *testing.T) {
 		return strings.Replace(driverWith("csi-attacher"), "  name: controller\n", "  name: controller\n  x: "+strings.Repeat(open, depth)+"1"+strings.Repeat(end, depth)+"\n", 1)
 	}
 	for name, tc := range map[string]struct{ input, want string }{
-		"nested maps":    {nested("{a: ", "}", 9000), "more than 200 levels"},
-		"nested arrays":  {nested("[", "]", 9000), "more than 200 levels"},
-		"lists in lists": {strings.Repeat(`{"kind": "List", "items": [`, 4000) + strings.Repeat("]}", 4000), "more than 200 levels"},
-		"one large list": {"kind: List\nitems:\n" + strings.Repeat("- {}\n", 2<<20), "larger than 8 MiB"},
+		"nested maps":        {nested("{a: ", "}", 9000), "more than 200 levels"},
+		"nested arrays":      {nested("[", "]", 9000), "more than 200 levels"},
+		"lists in lists":     {strings.Repeat(`{"kind": "List", "items": [`, 4000) + strings.Repeat("]}", 4000), "more than 200 levels"},
+		"one large list":     {"kind: List\nitems:\n" + strings.Repeat("- {}\n", 2<<20), "larger than 8 MiB"},
+		"many aliases":       {"kind: ConfigMap\na: &a " + strings.Repeat("x", 100_000) + "\nb: [" + strings.Repeat("*a, ", 900) + "]\n", "larger than 8 MiB"},
+		"an alias in itself": {"kind: ConfigMap\na: &a [*a]\n", "larger than 8 MiB"},
+		"no indentation":     {`{"kind": "ConfigMap", "a": ` + strings.Repeat("[", 190) + strings.Repeat("1,", 100_000) + "1" + strings.Repeat("]", 190) + "}", "larger than 8 MiB"},
 	} {
 		stdout, stderr, code := run(tc.input)
 		if code == 0 || stdout != "" || !strings.Contains(stderr, tc.want) {
