@@ -106,35 +106,19 @@ func (w *workload) containers() []v1.Container {
 
 // mentions reports whether a name or number occurs anywhere in the pod, other than as a part of a longer one.
 func (w *workload) mentions(word string) bool {
-	return regexp.MustCompile(`[^\w.-]` + regexp.QuoteMeta(word) + `[^\w.-]`).MatchString(podText(*w.pod()))
+	return regexp.MustCompile(`[^\w.-]` + regexp.QuoteMeta(word) + `[^\w.-]`).MatchString(wordsOf(w.pod()))
 }
 
-// podText returns all values of a pod, in no particular order. It prints the items of the long lists itself, because the
-// time of the API's String methods grows with the square of a list's length.
-func podText(pod v1.PodSpec) string {
+// wordsOf returns the keys and values of a pod between blanks. The time of the API's String methods grows with the square
+// of a list's length.
+func wordsOf(pod *v1.PodSpec) string {
+	data, _ := json.Marshal(pod) // it was decoded from JSON
+
 	var text strings.Builder
-	for _, c := range slices.Concat(pod.InitContainers, pod.Containers) {
-		text.WriteString(containerText(c))
+	for token := range tokensOf(data) {
+		text.WriteString(fmt.Sprint(token) + " ")
 	}
-	for _, volume := range pod.Volumes {
-		text.WriteString(volume.String())
-	}
-
-	pod.InitContainers, pod.Containers, pod.Volumes = nil, nil, nil
-	return text.String() + pod.String()
-}
-
-func containerText(c v1.Container) string {
-	var text strings.Builder
-	for _, variable := range c.Env {
-		text.WriteString(variable.String())
-	}
-	for _, mount := range c.VolumeMounts {
-		text.WriteString(mount.String())
-	}
-
-	c.Env, c.VolumeMounts = nil, nil
-	return text.String() + c.String()
+	return text.String()
 }
 
 // filter returns the items that are wanted, in a new slice.
