@@ -28,10 +28,20 @@ func markAsOfOtherBackend(c volume.Condition) volume.Condition {
 	return c
 }
 
-// reportsStorageHealth reports whether a node's CSINode has a condition of any driver.
+// reportsStorageHealth reports whether a node's CSINode has a fault of any driver.
 func (m *Monitor) reportsStorageHealth(node string) bool {
 	csiNode, err := m.listers.csiNodes.Get(node)
-	return err == nil && len(csiNode.Status.StorageHealth) > 0
+	if err != nil {
+		return false
+	}
+
+	isFault := func(c storagev1.StorageHealthCondition) bool { return c.Status != storageHealthy }
+	for i := range csiNode.Status.StorageHealth {
+		if slices.ContainsFunc(csiNode.Status.StorageHealth[i].HealthConditions, isFault) {
+			return true
+		}
+	}
+	return false
 }
 
 // backendLosses returns when each report StorageUnreachable of a volume's node and driver began, by the kubelet's clock.
