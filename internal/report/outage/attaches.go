@@ -45,10 +45,13 @@ func (a *attaches) forgetBefore(limit time.Time) {
 
 // attachmentOf returns the VolumeAttachment of a PersistentVolume on a node, or nil.
 func (t *Tracker) attachmentOf(pv, node string) *storagev1.VolumeAttachment {
-	for _, va := range t.attachmentsOn(node) {
-		if ptr.Deref(va.Spec.Source.PersistentVolumeName, "") == pv {
-			return va
-		}
+	if found := t.attachmentsAt(pv + "/" + node); len(found) > 0 {
+		return found[0]
 	}
 	return nil
+}
+
+// indexAttachment has both names, since a full node has many attachments, and so has a share.
+func indexAttachment(va *storagev1.VolumeAttachment) []string {
+	return []string{ptr.Deref(va.Spec.Source.PersistentVolumeName, "") + "/" + va.Spec.NodeName}
 }

@@ -242,10 +242,8 @@ func (t *Tracker) findAwaitedDetach(o *outage) *storagev1.VolumeAttachment {
 	}
 
 	for _, pv := range t.volumeNamesOf(o.pod) {
-		for _, va := range t.attachmentsOf(pv) {
-			if va.Spec.NodeName == o.node {
-				return va
-			}
+		if va := t.attachmentOf(pv, o.node); va != nil {
+			return va
 		}
 	}
 	return nil

@@ -117,11 +117,11 @@ type Tracker struct {
 	// undetected is the reason that is shown for a pod on a failed node if no controller reports a move for it.
 	undetected move.Reason
 
-	allPodsOn, controlPlanePods  kube.Index[v1.Pod]
-	podsOn, podsOfClaim          kube.Index[v1.Pod]
-	attachmentsOn, attachmentsOf kube.Index[storagev1.VolumeAttachment]
-	recorded                     kube.Index[v1.PersistentVolume]
-	durations                    *metrics.HistogramVec
+	allPodsOn, controlPlanePods                 kube.Index[v1.Pod]
+	podsOn, podsOfClaim                         kube.Index[v1.Pod]
+	attachmentsOn, attachmentsOf, attachmentsAt kube.Index[storagev1.VolumeAttachment]
+	recorded                                    kube.Index[v1.PersistentVolume]
+	durations                                   *metrics.HistogramVec
 	// last has the outages of the last check, by pod. Only Run replaces it, so that asking changes nothing.
 	last atomic.Pointer[map[string]outage]
 	// checkedAt is the time of that check. It is zero until the second one.
@@ -196,7 +196,7 @@ func New(cfg Config) (*Tracker, error) {
 	t.checkedAt.Store(&time.Time{})
 	t.missingObjects.Store(&missingObjects{})
 
-	var errs [15]error
+	var errs [16]error
 	t.podsOn, errs[0] = kube.NewIndex(pods, byNode, indexStatefulPod)
 	t.podsOfClaim, errs[1] = kube.PodsByClaim(pods)
 	t.attachmentsOn, errs[2] = kube.NewIndex(attachments, byNode, func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })
@@ -210,6 +210,7 @@ func New(cfg Config) (*Tracker, error) {
 	t.allPodsOn, errs[12] = kube.PodsByNode(pods)
 	t.controlPlanePods, errs[13] = kube.NewIndex(pods, "ha-sidecar/outage/control-plane", controlplane.IndexPod)
 	t.attachmentsOf, errs[14] = kube.AttachmentsBySource(attachments)
+	t.attachmentsAt, errs[15] = kube.NewCompactIndex(attachments, "ha-sidecar/outage/attachment", indexAttachment)
 	t.incompleteSets, errs[9] = kube.NewIndex(t.statefulSets, "ha-sidecar/outage/incomplete", indexIncompleteSet)
 	t.emptyReplicaSets, errs[6] = kube.NewIndex(t.replicaSets, "ha-sidecar/outage/empty", indexEmptyReplicaSet)
 	if err := errors.Join(errs[:]...); err != nil {
