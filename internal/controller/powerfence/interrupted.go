@@ -96,7 +96,7 @@ func (f finisher) switchOn(ctx context.Context, key string, r *result) (done str
 		return "The machine has booted since; repeat the test", nil
 	case m == nil:
 		return "Its entry has changed since; if a machine is still off, start it yourself", nil
-	case paused, nodestate.HasOutOfService(node.Node):
+	case paused, nodestate.HasDeliberateOutOfService(node.Node):
 		return "The node is paused or out of service; if its machine is still off, start it yourself", nil
 	}
 

@@ -190,8 +190,8 @@ func (c *Controller) recordOff(ctx context.Context, before nodeWithLease, m powe
 	switch {
 	case !silent:
 		consequence = "The node responded during that call, so no pod is moved"
-	case !nodestate.HasOutOfService(node.Node):
-		taints = append(slices.Clone(taints), nodestate.FenceTaint(boot, c.cfg.Clock.Now()))
+	case !nodestate.HasDeliberateOutOfService(node.Node):
+		taints = nodestate.WithFenceTaint(node.Node, boot, c.cfg.Clock.Now())
 	}
 
 	rec := fenceRecord{Phase: phaseOff, BootID: boot, RenewTime: metav1.NewMicroTime(node.renewTime), LastReport: lastReportOf(before.Node), StaysOff: staysOff}

@@ -121,7 +121,7 @@ var errUnread = errors.New("no device reads the machine as off")
 // getUnfenced returns a Node that has neither a record nor the taint out-of-service, or nil.
 func (c *Controller) getUnfenced(name string) *v1.Node {
 	node, err := c.nodes.Get(name)
-	if err != nil || isBeingFenced(node) || nodestate.HasOutOfService(node) {
+	if err != nil || isBeingFenced(node) || nodestate.HasDeliberateOutOfService(node) {
 		return nil
 	}
 	return node

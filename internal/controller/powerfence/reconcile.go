@@ -247,7 +247,7 @@ func (c *Controller) isWanted(node nodeWithLease, readsOff bool) bool {
 	silent := c.isOverdue(node.Name) || node.renewTime.IsZero()
 	failed := nodestate.Reported(node.Node).Unknown() || c.cfg.Evidence.FailedEarly(node.Name)
 	down := failed && silent
-	oursToFence := !paused && !nodestate.HasOutOfService(node.Node)
+	oursToFence := !paused && !nodestate.HasDeliberateOutOfService(node.Node)
 
 	planned := slices.Concat(c.cfg.Planner.NodesWithOrder(plan.SwitchMachineOff), c.listReboots())
 	// readsOff means that the device found the machine off before we switched it. As in maintenance, its power is then

@@ -72,7 +72,7 @@ func WasSwitchedOff(node *v1.Node) bool {
 // HasLostFenceTaint reports whether the power fence has verified the end of a node's boot, and its taint is gone.
 // Harvester removes out-of-service from every node that is still Ready. The node may be nil.
 func HasLostFenceTaint(node *v1.Node) bool {
-	if node == nil || nodestate.HasOutOfService(node) {
+	if node == nil || nodestate.HasDeliberateOutOfService(node) {
 		return false
 	}
 	record := machineRecordOf(node)

@@ -33,6 +33,16 @@ func FenceTaint(bootID string, now time.Time) v1.Taint {
 	return v1.Taint{Key: OutOfServiceKey, Value: volume.PowerTaintValue(bootID), Effect: v1.TaintEffectNoExecute, TimeAdded: &metav1.Time{Time: now}}
 }
 
+// WithFenceTaint returns a node's taints and a FenceTaint. A Node has one taint for each key and effect, so beside
+// Harvester's it gets the other effect. Kubernetes reads only the key.
+func WithFenceTaint(node *v1.Node, bootID string, now time.Time) []v1.Taint {
+	own := FenceTaint(bootID, now)
+	if slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.MatchTaint(&own) }) {
+		own.Effect = v1.TaintEffectNoSchedule
+	}
+	return append(slices.Clone(node.Spec.Taints), own)
+}
+
 // FitsFenceTaint reports whether a taint can name a boot.
 func FitsFenceTaint(bootID string) bool {
 	return bootID != "" && len(validation.IsValidLabelValue(volume.PowerTaintValue(bootID))) == 0
@@ -68,6 +78,12 @@ func isHarvestersTaint(node *v1.Node, taint v1.Taint) bool {
 		return c.Type == "Drained" && strings.HasPrefix(c.Reason, "HarvesterNodeIs")
 	})
 	return announced && IsOutOfService(taint) && taint.Value == ""
+}
+
+// HasDeliberateOutOfService reports whether someone has tainted a node out-of-service to say that its machine is off.
+// Harvester sets the taint without knowing that.
+func HasDeliberateOutOfService(node *v1.Node) bool {
+	return slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return IsOutOfService(t) && !isHarvestersTaint(node, t) })
 }
 
 // ToleratesOutOfService reports whether that taint may leave a pod on its node, and let its successor be scheduled there.

@@ -161,6 +161,7 @@ func policiesAdmitOnlyOwnWrites(ctx context.Context, t *testing.T, world *rig.Ri
 		"the same, as confirm-off":  {addTaint(v1.TaintNodeOutOfService, "confirmed-off.b1", "NoExecute"), neither},
 		"its removal":               {removeTaint(2), both},
 		"the power taint":           {powerTaint, cluster},
+		"the same, beside another":  {addTaint(v1.TaintNodeOutOfService, volume.PowerTaintValue("b2"), "NoSchedule"), cluster},
 		"the power taint's removal": {removeTaint(3), cluster},
 		"the power record":          {annotate(powerfence.AnnotationRecord), cluster},
 		"the power record's end":    {removeAnnotation(powerfence.AnnotationRecord), cluster},

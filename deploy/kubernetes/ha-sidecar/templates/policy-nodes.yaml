@@ -13,7 +13,7 @@
 {{- $addable := list $hold }}
 {{- /* With this taint, Kubernetes deletes a node's pods and detaches its volumes. Only the power fence sets it. */}}
 {{- if and $cluster (include "ha-sidecar.powerSecret" .) (include "ha-sidecar.mayRemovePods" .) }}
-{{- $addable = append $addable (print $outOfService `\..+:NoExecute`) }}
+{{- $addable = append $addable (print $outOfService `\..+:No(Execute|Schedule)`) }}
 {{- end }}
 {{- $remedy := include "ha-sidecar.policyRemedy" . }}
 # RBAC cannot limit a patch to some fields of a Node. This policy does.
