@@ -1,33 +1,53 @@
 #!/usr/bin/env bash
 # kubernetes.sh VERSION NEWEST [kubelet]: points bin/kubernetes at the programs of a version of Kubernetes. NEWEST,
-# the version in localcluster/go.mod, is built from source. Any other comes from conda-forge.
+# the version in localcluster/go.mod, is built from source. So is NEXT_K8S, with the Go of NEXT_TOOLCHAIN.
+# Any other comes from conda-forge.
 # The kubelet is built only if it is named.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-version=${1#v} newest=$2
+version=${1#v} newest=$2 next=${NEXT_K8S:-}
+
+# require_next lets Go build the next version. That needs a newer Go than go.mod may ask for, so it goes into a copy.
+require_next() {
+  local modfile=$PWD/bin/kubernetes-$next.mod
+  mkdir -p bin
+  sed -e "s/ v$newest\$/ v$next/" -e "/k8s\.io\//s/ v0\.${newest#1.}\b/ v0.${next#1.}/" localcluster/go.mod >"$modfile"
+  cp localcluster/go.sum "${modfile%.mod}.sum"
+  export GOTOOLCHAIN=$NEXT_TOOLCHAIN GOFLAGS="${GOFLAGS:-} -mod=mod -modfile=$modfile"
+}
 
 # build PROGRAM WHAT builds localcluster/PROGRAM, unless it is current.
 build() {
-  local minor=${newest#1.} flags='-s -w' package
+  local minor=${version#1.} flags='-s -w' package
   [ "localcluster/$1/main.go" -nt "bin/$folder/$1" ] || return 0
   # The sources from the module proxy call themselves v0.0.0-master.
   for package in k8s.io/component-base/version k8s.io/client-go/pkg/version; do
-    flags+=" -X $package.gitVersion=v$newest -X $package.gitMajor=1 -X $package.gitMinor=${minor%%.*} -X $package.gitTreeState=clean"
+    flags+=" -X $package.gitVersion=v$version -X $package.gitMajor=1 -X $package.gitMinor=${minor%%.*} -X $package.gitTreeState=clean"
   done
   (cd localcluster && CGO_ENABLED=0 ../hack/build.sh "$2" -ldflags "$flags" -o "../bin/$folder/$1" "./$1")
   touch "bin/$folder/$1"
+}
+
+# build_all [kubelet] builds the programs of the version.
+build_all() {
+  folder=kubernetes-$version
+  build kubernetes "Kubernetes $version, which takes 10 to 20 minutes on two cores the first time"
+  for program in kube-apiserver kube-controller-manager kube-scheduler kubectl; do
+    ln -sf kubernetes "bin/$folder/$program"
+  done
+  [ "$1" != kubelet ] || build kubelet "the kubelet"
 }
 
 if [[ ! $version =~ ^1\.[0-9]+(\.[0-9]+)?$ ]]; then
   echo "K8S=$1 is no version of Kubernetes: write K8S=1.31 or K8S=1.31.4" >&2
   exit 1
 elif [[ $newest. == "$version".* ]]; then
-  folder=kubernetes-$newest
-  build kubernetes "Kubernetes $newest, which takes 10 to 20 minutes on two cores the first time"
-  for program in kube-apiserver kube-controller-manager kube-scheduler kubectl; do
-    ln -sf kubernetes "bin/$folder/$program"
-  done
-  [ "${3:-}" != kubelet ] || build kubelet "the kubelet"
+  version=$newest
+  build_all "${3:-}"
+elif [[ $next. == "$version".* ]]; then
+  version=$next
+  require_next
+  build_all "${3:-}"
 else
   folder=conda/kubernetes-$version/bin
   if [ ! -x "bin/$folder/kubectl" ]; then

@@ -127,7 +127,7 @@ type Config struct {
 	ClusterArgs []string
 	// FastControllers gives kube-controller-manager ten times its default rate of requests. That hides races.
 	FastControllers bool
-	// FeatureGates of Kubernetes, as NAME=true,...
+	// FeatureGates of Kubernetes, as NAME=true,... The variable RIG_FEATURE_GATES overrides some.
 	FeatureGates string
 	// ControllerManagerApart runs kube-controller-manager as a separate process that tests can restart.
 	ControllerManagerApart bool
@@ -223,6 +223,7 @@ func Start(ctx context.Context, cfg Config) (*Rig, error) {
 		cfg.Health = cmp.Or(cfg.Health, "none")
 	}
 	cfg.Health = cmp.Or(cfg.Health, "v1.13")
+	cfg.FeatureGates = strings.Trim(cfg.FeatureGates+","+os.Getenv("RIG_FEATURE_GATES"), ",") // the last setting counts
 	if cfg.Log == nil {
 		cfg.Log = io.Discard
 	}
