@@ -35,7 +35,7 @@ type node struct {
 }
 
 // newNode mounts a filesystem that can be disconnected, by default at the volume's target.
-func newNode(t *testing.T, at string) *node {
+func newNode(t testing.TB, at string) *node {
 	t.Helper()
 	n := &node{machine: newMachine(t)}
 	top := n.kubeletDir
@@ -54,7 +54,7 @@ func newNode(t *testing.T, at string) *node {
 	n.storage, err = gate.Open(filepath.Join(top, "gate"))
 	n.must(err)
 	n.storage.Admit(1)
-	mount, err := fusefs.New(fusefs.Config{Dir: dir, MountPoint: at, Source: "storage", Gate: served, Generation: 1, Logger: testr.New(t)})
+	mount, err := fusefs.New(fusefs.Config{Dir: dir, MountPoint: at, Source: "storage", Gate: served, Generation: 1, Logger: testr.NewWithInterface(t, testr.Options{})})
 	n.must(err)
 	t.Cleanup(func() {
 		n.must(mounts.Abort(at))
