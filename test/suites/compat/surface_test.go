@@ -42,20 +42,24 @@ var (
 		"pkg/provisioner/csiprovisioner.(*Provisioner).HasRoom": "it was a second name of HasCapacity",
 	}
 	changedFlags = map[string]string{
-		"require-proof":            untestedFence,
-		"require-proof of cluster": untestedFence,
+		"require-proof":                             untestedFence,
+		"require-proof of cluster":                  untestedFence,
+		"leader-election-renew-deadline":            etcdElection,
+		"leader-election-renew-deadline of cluster": etcdElection,
 	}
 	goneNames = map[string]string{
 		"ha_sidecar_attach_rechecks": "it was always 0",
 		"StatefulSetsForbidden":      "ha-sidecar no longer works without that right",
 	}
 	changedValues = map[string]string{
-		"failover.requireProof": untestedFence,
+		"failover.requireProof":        untestedFence,
+		"leaderElection.renewDeadline": etcdElection,
 	}
 )
 
 const (
 	untestedFence = "a fence that has not passed its test may allow two writers"
+	etcdElection  = "with 10 s, the leader may not outlast an election of etcd on k3s"
 	mergedReason  = "it was merged with another reason, and the library's page never showed it"
 	unused        = "nothing used it, and the library's page never showed it"
 )
