@@ -2,6 +2,7 @@ package plan_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -28,6 +29,7 @@ func TestLeavingNamesOnlyMovesThatPassedTheLimits(t *testing.T) {
 		"the machine's turn":             {lines: []string{"attached data n1 annotation=unfit=1"}, want: 1, ok: true},
 		"refused by both fences":         {lines: []string{"attached data n1 annotation=unfit=1", "obstacle n1"}, ok: true},
 		"too many nodes":                 {lines: rack},
+		"off, among too many nodes":      {lines: slices.Concat(rack, []string{"node n5 not-ready", "node n1 off"})},
 		"a rack within the silent limit": {lines: rack, silent: []string{"n1", "n3", "n4"}, want: 1, ok: true},
 	} {
 		w := plantest.Hung("volume data class=narrow").Add(tc.lines...)

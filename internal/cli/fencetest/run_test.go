@@ -111,6 +111,7 @@ func TestNothingIsChangedUnlessTheUserAgrees(t *testing.T) {
 		w.putInService()
 		r := w.newRun()
 		r.confirm = func(context.Context) error { return errors.New("the answer is not yes") }
+		w.api.Admit = func(_, _ fakeapi.Object) error { return errors.New("no write is expected") }
 
 		_, err := r.testOnOneNode(t.Context(), []*test{w.test})
 		wantError(t, err, "not yes")

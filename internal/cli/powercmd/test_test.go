@@ -91,6 +91,9 @@ func TestNodesAreRebootedOneAfterAnotherUntilOneDoesNotPass(t *testing.T) {
 						t.Errorf("%s: %s is rebooted while %v are cordoned", name, node, cordoned())
 					}
 					rebooted = append(rebooted, node)
+					if c.result == nil {
+						return errors.New("no reboot is expected")
+					}
 					return c.result(&in, node)
 				},
 			}).run(t.Context(), c.named)

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
@@ -138,5 +139,25 @@ func TestObstacles(t *testing.T) {
 				t.Errorf("obstacle %q, want %q", got, tc.want)
 			}
 		})
+	}
+}
+
+// eagerPlanner wants n0 switched off.
+type eagerPlanner struct{ idlePlanner }
+
+func (eagerPlanner) NodesWithOrder(plan.MachineOrder) []string { return []string{"n0"} }
+
+// A new leader knows how many nodes fail only once it has seen their Leases become overdue.
+func TestNodeIsWantedOnlyOnceItsLeaseIsOverdue(t *testing.T) {
+	for _, overdue := range [][]string{nil, {"n0"}} {
+		cfg := newConfig(t, overdue...)
+		cfg.Planner = eagerPlanner{}
+		node := newNode("n0")
+		node.Status.Conditions = ready(v1.ConditionUnknown)
+
+		wanted := must(New(cfg)).isWanted(nodeWithLease{Node: node, renewTime: time.Now()}, false)
+		if wanted != (len(overdue) > 0) {
+			t.Errorf("with %v overdue, n0 is wanted: %t", overdue, wanted)
+		}
 	}
 }

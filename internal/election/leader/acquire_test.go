@@ -227,7 +227,11 @@ func TestSidecarsKeepTheirLeasesWhileOneOfThemStays(t *testing.T) {
 			}
 
 			s.give(kept, "", 1)
-			<-r.leads
+			select {
+			case <-r.leads:
+			case err := <-r.done:
+				t.Fatalf("Run() = %v, want that it waits for lease %s", err, kept)
+			}
 			_ = r.end()
 		})
 	}

@@ -40,3 +40,16 @@ func TestFrozenStandbyKeepsItsObservationsOnlyAfterAMinute(t *testing.T) {
 		})
 	}
 }
+
+// The probe only reads, and an outage of writes may be what has ended the last leader.
+func TestTimeAsAStandbyDoesNotShowThatKubeletsCouldRenew(t *testing.T) {
+	p := newPair(t)
+	p.run(time.Minute)
+	p.StandBy(p.clock.Now())
+	p.Lead(p.clock.Now())
+	p.run(5 * time.Second)
+
+	if got := p.couldRenewFor(p.clock.Now()); got != 5*time.Second {
+		t.Errorf("the kubelets could renew for %v, want the 5s since this process leads", got)
+	}
+}
