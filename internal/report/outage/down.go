@@ -35,7 +35,7 @@ func (t *Tracker) findDown(evidence volume.NodeEvidence) map[string]outage {
 	// If several candidates name the same pod, the first one explains its outage.
 	candidates := slices.Concat(
 		hit, t.onFailedVolumes(), t.ofOpenRecords(), waiting, t.waitingForMoves(), t.notReadySinceReturn(),
-		t.missingReplicas(), t.missingOrdinals(), t.stuck(),
+		t.missingReplicas(), t.missingOrdinals(waiting), t.stuck(),
 	)
 
 	found := map[string]outage{}

@@ -16,14 +16,21 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// missingOrdinals returns the pods that a StatefulSet has had, still wants, and lacks.
-func (t *Tracker) missingOrdinals() (missing []outage) {
+// missingOrdinals returns the pods that a StatefulSet has had, still wants, and lacks. waiting has the pods that wait
+// for a volume of a failed node.
+func (t *Tracker) missingOrdinals(waiting []outage) (missing []outage) {
+	cannotStart := sets.New[types.UID]()
+	for _, o := range waiting {
+		cannotStart.Insert(o.pod.UID)
+	}
+
 	for _, set := range t.incompleteSets(troubled) {
 		for _, pod := range t.reader.MissingMembers(set) {
 			o := t.ofMissingPod(pod)
 			if lower, err := t.pods.Pods(pod.Namespace).Get(t.LowerOrdinalDown(pod)); err == nil {
 				// A set that starts one pod after another makes progress, however long its last pod waits.
-				if t.cfg.Clock.Since(lower.CreationTimestamp.Time) < startsWithin {
+				isNew := t.cfg.Clock.Since(lower.CreationTimestamp.Time) < startsWithin
+				if isNew && !cannotStart.Has(lower.UID) {
 					continue
 				}
 				o.since = move.Earlier(o.since, move.ReadyChangedAt(lower))

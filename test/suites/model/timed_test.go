@@ -3,6 +3,7 @@ package model
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -387,4 +388,25 @@ func TestOperatorsScaleDownDuringAMovePagesNobody(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestMissingMemberIsDownWhileTheSuccessorBeforeItWaitsForAFailedNode(t *testing.T) {
+	s := setup{nodes: 10, detachFence: true}
+	s.prepare = func(w *world) {
+		w.keepWorkloads()
+		w.addReplicas("db-pair", "n1", "n1")
+	}
+
+	play(t, s, func(w *world) {
+		w.run(time.Minute)
+		w.do(func() { w.attacher.fails = true })
+		w.each(hangKubelet, "n1")
+		w.await("the second member is gone", 5*time.Minute, func() bool { return w.pods["db-pair-1"] == nil })
+		w.changeLeaderAndRun(30 * time.Second)
+
+		metrics := string(must(w.leader.get("/metrics")))
+		if timed := strings.Count(metrics, "\nha_sidecar_workload_down{"); timed != 2 {
+			t.Errorf("Prometheus times %d of 2 members: %s", timed, describeOutages(w.listedOutages()...))
+		}
+	})
 }
