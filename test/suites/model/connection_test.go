@@ -190,11 +190,11 @@ func (w *world) serveSpecially(a clienttesting.Action) (handled bool, _ runtime.
 			if err := w.checkBudget(obj.Name); err != nil {
 				return true, nil, err
 			}
-			return true, nil, w.serveDeletion(obj.Name, *obj.DeleteOptions)
+			return true, nil, w.serveDeletion(obj.Name, *obj.DeleteOptions, evictByAPI)
 		}
 	case clienttesting.DeleteActionImpl:
 		if a.Resource.Resource == "pods" {
-			return true, nil, w.serveDeletion(a.Name, a.DeleteOptions)
+			return true, nil, w.serveDeletion(a.Name, a.DeleteOptions, terminate)
 		}
 	}
 	return false, nil, nil
@@ -230,8 +230,14 @@ func (w *world) recordEvent(e *v1.Event) {
 	w.events = append(w.events, event)
 }
 
-// serveDeletion deletes or evicts a pod for ha-sidecar.
-func (w *world) serveDeletion(name string, options metav1.DeleteOptions) error {
+// evictByAPI is what the Eviction API does to a pod. A plain deletion sets no condition.
+func evictByAPI(pod *v1.Pod) {
+	setCondition(pod, v1.PodCondition{Type: v1.DisruptionTarget, Status: v1.ConditionTrue, Reason: "EvictionByEvictionAPI", LastTransitionTime: metav1.Now()})
+	terminate(pod)
+}
+
+// serveDeletion deletes or evicts a pod for ha-sidecar. If the pod has a grace period, it applies end to it.
+func (w *world) serveDeletion(name string, options metav1.DeleteOptions, end func(*v1.Pod)) error {
 	pod, wanted := w.pods[name], ptr.Deref(options.Preconditions, metav1.Preconditions{})
 	switch {
 	case pod == nil:
@@ -249,7 +255,7 @@ func (w *world) serveDeletion(name string, options metav1.DeleteOptions) error {
 		w.logf("ha-sidecar evicts pod %s", name)
 		w.noteDeletion(evicts, pod)
 		w.evictions++
-		w.editPod(name, terminate)
+		w.editPod(name, end)
 	}
 	return nil
 }
