@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -173,12 +174,28 @@ func (w *world) deadMachinesOf(workload string) (dead []*machine) {
 	return dead
 }
 
-// hidesFailure reports whether a workload's mount is broken on a node where nothing can report that: the kubelet only
-// renews its Lease, and no node monitor runs.
+// hidesFailure reports whether a workload is down on a node where nothing can report that, because the kubelet only
+// renews its Lease. Either the machine has rebooted unseen, or a mount is broken and no node monitor runs.
 func (w *world) hidesFailure(workload string) bool {
+	if pod := w.podOf(workload); pod != nil && saysReady(pod) && w.hidesReboot(pod.Spec.NodeName) {
+		return true
+	}
+
 	return !w.nodeMonitor && slices.ContainsFunc(w.writersOf(workload), func(m *machine) bool {
 		return m.responds() && m.mute && m.broken.Has(workload)
 	})
+}
+
+// hidesReboot reports whether a Node is Ready and has a fresh Lease, while it still shows its machine's previous boot.
+func (w *world) hidesReboot(name string) bool {
+	node := w.nodes[name]
+	if node == nil {
+		return false
+	}
+
+	m := w.machine(name)
+	isUnchanged := nodestate.Reported(node).Ready() && node.Status.NodeInfo.BootID != m.bootID()
+	return isUnchanged && m.responds() && m.mute
 }
 
 // hidesHang reports whether the container runtime of a workload's node hangs, and its kubelet has not reported that yet.
