@@ -9,7 +9,7 @@
 # The images are named in full, so that Dependabot finds them. --build-context replaces one.
 
 # buildah 1.28 does not define BUILDPLATFORM here.
-FROM --platform=${BUILDPLATFORM:-local} docker.io/library/golang:1.26 AS build
+FROM --platform=${BUILDPLATFORM:-local} docker.io/library/golang:1.27 AS build
 WORKDIR /src
 COPY . .
 ARG GOPROXY=""

@@ -1,6 +1,6 @@
 module github.com/ha-sidecar/ha-sidecar/agents
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/ha-sidecar/ha-sidecar => ../
 
@@ -11,7 +11,7 @@ require (
 	github.com/aws/aws-sdk-go-v2/service/ec2 v1.358.3
 	github.com/aws/smithy-go v1.34.0
 	github.com/ha-sidecar/ha-sidecar v0.0.0
-	github.com/hetznercloud/hcloud-go/v2 v2.52.0
+	github.com/hetznercloud/hcloud-go/v2 v2.54.0
 	github.com/vmware/govmomi v0.56.2
 	golang.org/x/sync v0.25.0
 	golang.org/x/sys v0.51.0

@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
 # kubernetes.sh VERSION NEWEST [kubelet]: points bin/kubernetes at the programs of a version of Kubernetes. NEWEST,
-# the version in localcluster/go.mod, is built from source. So is NEXT_K8S, with the Go of NEXT_TOOLCHAIN.
+# the version in localcluster/go.mod, is built from source. So is NEXT_K8S.
 # Any other comes from conda-forge.
 # The kubelet is built only if it is named.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 version=${1#v} newest=$2 next=${NEXT_K8S:-}
 
-# require_next lets Go build the next version. That needs a newer Go than go.mod may ask for, so it goes into a copy.
+# require_next lets Go build the next version. Its modules go into a copy of go.mod.
 require_next() {
   local modfile=$PWD/bin/kubernetes-$next.mod
   mkdir -p bin
   sed -e "s/ v$newest\$/ v$next/" -e "/k8s\.io\//s/ v0\.${newest#1.}\b/ v0.${next#1.}/" localcluster/go.mod >"$modfile"
   cp localcluster/go.sum "${modfile%.mod}.sum"
-  export GOTOOLCHAIN=$NEXT_TOOLCHAIN GOFLAGS="${GOFLAGS:-} -mod=mod -modfile=$modfile"
+  export GOFLAGS="${GOFLAGS:-} -mod=mod -modfile=$modfile"
 }
 
 # build PROGRAM WHAT builds localcluster/PROGRAM, unless it is current.

@@ -18,10 +18,10 @@ elif [[ $target = demo ]]; then
 fi
 if [ "$target" = suite-kernel ]; then
   grep -qsx VERSION_CODENAME=bookworm /etc/os-release && [ "$(uname -m)" = x86_64 ] ||
-    lacks+=("Debian 12 on x86-64, whose packages have both kernels: run it in a container of golang:1.26-bookworm, which needs no privileges")
+    lacks+=("Debian 12 on x86-64, whose packages have both kernels: run it in a container of golang:1.27-bookworm, which needs no privileges")
 elif [[ "$target" =~ ^(demo|recording)$ && -z "${2:-}" ]]; then
   # The default scene mounts only where it can.
-  [ "$(uname -s)" = Linux ] || lacks+=("Linux: run it in a container of golang:1.26, which needs no privileges")
+  [ "$(uname -s)" = Linux ] || lacks+=("Linux: run it in a container of golang:1.27, which needs no privileges")
 elif [ "$target" != unit ] && [ "$target" != test ]; then
   if [ "$(uname -s)" != Linux ]; then
     echo "make $goal needs Linux, root and /dev/fuse: its CSI driver really mounts$instead"
@@ -36,7 +36,7 @@ elif [ "$target" != unit ] && [ "$target" != test ]; then
     lacks+=("/dev/fuse: run modprobe fuse, or start the container with --device=/dev/fuse")
   fi
 fi
-command -v "${GO:-go}" >/dev/null || lacks+=("Go 1.26 on the PATH")
+command -v "${GO:-go}" >/dev/null || lacks+=("Go 1.27 on the PATH")
 case $target in
   suite-before-merge | suite-integration) race=1 ;;
   test | unit) race=${RACE:-} ;;
@@ -64,7 +64,7 @@ if [[ "$target" =~ ^(suite-ceph|suite-real|suite-chaos|bench-power|bench-three-m
   [ -w /sys/fs/cgroup/freezer ] || [ -w /sys/fs/cgroup/cgroup.procs ] || lacks+=("a writable /sys/fs/cgroup: start the container with --privileged")
 fi
 if [[ $target = suite-ceph ]]; then
-  grep -qsx VERSION_CODENAME=bookworm /etc/os-release || lacks+=("Debian 12, whose Ceph it runs: use a privileged container of golang:1.26-bookworm")
+  grep -qsx VERSION_CODENAME=bookworm /etc/os-release || lacks+=("Debian 12, whose Ceph it runs: use a privileged container of golang:1.27-bookworm")
 fi
 if [[ $target = suite-ceph-kernel ]]; then
   [ -e /dev/net/tun ] || lacks+=("/dev/net/tun: run modprobe tun, or start the container with --privileged")
@@ -72,7 +72,7 @@ if [[ $target = suite-ceph-kernel ]]; then
 fi
 if [[ "$target" =~ ^(suite-ceph-kernel|suite-iscsi)$ ]]; then
   [ "$(grep -s ^VERSION_CODENAME= /etc/os-release) $(uname -m)" = "VERSION_CODENAME=bookworm x86_64" ] ||
-    lacks+=("Debian 12 on x86-64, whose kernel it boots: use a privileged container of golang:1.26-bookworm")
+    lacks+=("Debian 12 on x86-64, whose kernel it boots: use a privileged container of golang:1.27-bookworm")
 fi
 if [ "$target" = suite-versions ] && [ -z "${MICROMAMBA:-}" ]; then
   lacks+=("micromamba on the PATH, since the older versions come from conda-forge")

@@ -20,16 +20,16 @@ suite-api: $(BIN)/apidiff $(BIN)/gotestsum
 	CGO_ENABLED=0 GOGC=400 $(call report,api,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -timeout 30m -run '^TestExportedAPIStays$$' ./test/suites/compat
 
 ##   client-go      Compiles pkg/ with go.mod's client-go, and with the newest one. A few minutes.
-##                  Downloads a newer Go. CLIENT_GO=v0.38.0 NEXT_TOOLCHAIN=go1.27.3 pick the versions.
+##                  CLIENT_GO=v0.38.0 picks that version.
 CLIENT_GO := v0.38.0
 # Kubernetes' modules only build at the same version, so all that have client-go's version are updated together.
 KUBERNETES_MODULES = $(shell awk '$$1 ~ /^k8s\.io\// {version[$$1] = $$2} END {for (name in version) if (version[name] == version["k8s.io/client-go"]) print name}' go.mod)
-# The newer modules need a newer Go than go.mod may ask for, so they go into a copy of it.
+# The newer modules go into a copy of go.mod. docs/adr/0001 says why it keeps the older ones.
 suite-client-go:
 	CGO_ENABLED=0 $(GO) build ./pkg/...
 	mkdir -p $(BIN) && cp go.mod $(BIN)/client-go.mod && cp go.sum $(BIN)/client-go.sum
-	GOTOOLCHAIN=$(NEXT_TOOLCHAIN) $(GO) get -modfile=$(BIN)/client-go.mod $(KUBERNETES_MODULES:%=%@$(CLIENT_GO))
-	GOTOOLCHAIN=$(NEXT_TOOLCHAIN) CGO_ENABLED=0 $(GO) build -modfile=$(BIN)/client-go.mod -mod=mod ./pkg/...
+	$(GO) get -modfile=$(BIN)/client-go.mod $(KUBERNETES_MODULES:%=%@$(CLIENT_GO))
+	CGO_ENABLED=0 $(GO) build -modfile=$(BIN)/client-go.mod -mod=mod ./pkg/...
 
 ##   lint-upstream  Lints the wrappers of Kubernetes' and csi-addons' programs. As long as compiling those.
 suite-lint-upstream: $(BIN)/golangci-lint
@@ -114,8 +114,8 @@ suite-chaos: kubelet $(REAL_RIG)
 suite-conformance: newest-kubelet $(REAL_RIG) $(SUITE) $(BIN)/ginkgo $(BIN)/snapshot-controller $(IMAGES)/e2e.tar $(IMAGES)/e2e-gnu.tar
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run TestExternalStorageSuite ./test/suites/conformance -out=$(CURDIR)/bench-out/conformance -focus="$$FOCUS" $(TESTFLAGS)
 
-##   versions       The main flows on Kubernetes 1.31 to 1.34, 1.37 and 1.38. Up to 90 min. Needs micromamba, and
-##                  downloads a newer Go. VERSIONS="1.32 1.38:CSIVolumeHealth=true" picks some, and their feature gates.
+##   versions       The main flows on Kubernetes 1.31 to 1.34, 1.37 and 1.38. Up to 90 min. Needs micromamba.
+##                  VERSIONS="1.32 1.38:CSIVolumeHealth=true" picks some, and their feature gates.
 VERSIONS ?= 1.31 1.32 1.33 1.34 $(NEWEST_K8S) 1.38:CSIVolumeHealth=true 1.38:CSIVolumeHealth=false
 suite-versions: $(RIG_PROGRAMS) $(REAL_RIG) $(UPSTREAM) $(BIN)/mockdriver $(BIN)/gotestsum mkfs fence-agents
 	@unset LOCALCLUSTER_PROGRAMS; trap 'exit 130' INT; failed=; for version in $(or $(VERSIONS),$(error VERSIONS is empty: name some, or leave it out)); do \

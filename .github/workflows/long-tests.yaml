@@ -36,6 +36,6 @@ jobs:
       # govulncheck also judges the standard library, so this is the Go that builds a release.
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
       - run: make suite NAME=govulncheck

@@ -11,7 +11,7 @@ import (
 
 // product is a sample module with guards, some of them faulty.
 var product = map[string]string{
-	"go.mod": "module product\n\ngo 1.26.0\n",
+	"go.mod": "module product\n\ngo 1.27.0\n",
 	"p/p.go": `package p
 
 import (

@@ -1,6 +1,6 @@
 module github.com/ha-sidecar/ha-sidecar/test/bench/peers/cnpg
 
-go 1.26.6
+go 1.27.0
 
 tool github.com/cloudnative-pg/cloudnative-pg/cmd/manager
 

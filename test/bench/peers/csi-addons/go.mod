@@ -1,7 +1,7 @@
 // Pins the controller of kubernetes-csi-addons. The path lets main.go import the services of its sidecar, which are internal.
 module github.com/csi-addons/kubernetes-csi-addons/ha-sidecar-test
 
-go 1.26.8
+go 1.27.0
 
 tool github.com/csi-addons/kubernetes-csi-addons/cmd/manager
 
