@@ -93,8 +93,7 @@ func (r *fixture) restart() {
 
 // advance lets d pass and waits until the controller is idle.
 func (r *fixture) advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // run runs f with a started controller.

@@ -498,8 +498,7 @@ func runCase(t *testing.T, name string, f func(*testing.T)) {
 
 // advance lets fake time go by.
 func advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // budgetError is the API server's answer for a disruption budget.

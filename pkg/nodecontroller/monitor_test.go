@@ -305,8 +305,7 @@ func TestRunEndsWithTheContext(t *testing.T) {
 				if time.Since(began) > 0 {
 					t.Error("Run has waited")
 				}
-				time.Sleep(time.Minute)
-				synctest.Wait()
+				synctest.Sleep(time.Minute)
 				if n := len(server.Actions()); n > 300 {
 					t.Errorf("%d requests in a minute", n)
 				}

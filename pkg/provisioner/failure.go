@@ -30,8 +30,7 @@ func (ctrl *ProvisionController) handleFailure(ctx context.Context, options Volu
 	claim := options.PVC
 	class := options.StorageClass
 
-	var ignored *IgnoredError
-	if errors.As(err, &ignored) {
+	if ignored, ok := errors.AsType[*IgnoredError](err); ok {
 		if ctrl.claimRecords.get(claim.UID).phase == idle {
 			ctrl.countProvisionFailed(claim)
 			klog.FromContext(ctx).Info("The claim is not provisioned", "reason", text.Truncate(ignored.Reason, maxLogged))

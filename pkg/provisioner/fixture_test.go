@@ -483,8 +483,7 @@ func runInBubble(t *testing.T, name string, test func(*testing.T)) {
 }
 
 func sleep(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func (f *fixture) wantProvisions(want int) {

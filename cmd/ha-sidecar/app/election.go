@@ -7,8 +7,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/spf13/pflag"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -156,7 +156,7 @@ func (p *process) prepareElection(clients *kube.Clients, leases []string) error 
 	// The default identity is the host name. On the host's network, that would not show which pod leads.
 	var identity string
 	if pod := os.Getenv("POD_NAME"); pod != "" {
-		identity = pod + "_" + uuid.NewString()
+		identity = pod + "_" + uuid.New().String()
 	}
 
 	elector, err := leader.New(leader.Config{

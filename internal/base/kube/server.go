@@ -37,7 +37,7 @@ func waitForServer(ctx context.Context, client rest.Interface, host string) erro
 		}
 
 		last = err
-		if refusal := new(apierrors.StatusError); errors.As(err, &refusal) {
+		if refusal, ok := errors.AsType[*apierrors.StatusError](err); ok {
 			last = fmt.Errorf("refused with status %d: %w", refusal.ErrStatus.Code, err)
 			refusedSince = cmp.Or(refusedSince, time.Now())
 		} else {

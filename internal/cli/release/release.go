@@ -13,11 +13,10 @@ var Image string
 
 // Chart returns the arguments that name the chart for helm.
 func Chart() string {
-	i := strings.LastIndex(Image, "/ha-sidecar:")
-	if i < 0 {
+	registry, version, found := strings.CutLast(Image, "/ha-sidecar:")
+	if !found {
 		return "deploy/kubernetes/ha-sidecar"
 	}
-	registry, version := Image[:i], strings.TrimPrefix(Image[i:], "/ha-sidecar:")
 	return "oci://" + registry + "/charts/ha-sidecar --version=" + version
 }
 

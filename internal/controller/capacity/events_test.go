@@ -204,8 +204,7 @@ func TestUnsupportedCapacityIsReported(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- c.Run(ctx) }()
 		events := func(after time.Duration) int {
-			time.Sleep(after)
-			synctest.Wait()
+			synctest.Sleep(after)
 			n := len(recorder.Events)
 			for range n {
 				if e := <-recorder.Events; !strings.Contains(e, ReasonUnsupported) || !strings.Contains(e, `kubectl patch csidriver `+name) {

@@ -274,8 +274,7 @@ func (r *fixture) restart() {
 
 // advance moves the clock and waits for all work that is due.
 func (r *fixture) advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func (r *fixture) expect(want ...string) {

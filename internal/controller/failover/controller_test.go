@@ -143,8 +143,7 @@ func run(t *testing.T, w *plantest.World, test func(t *testing.T, r *rig)) {
 		factory.Start(ctx.Done())
 		done := make(chan error)
 		go func() { done <- r.c.Run(ctx) }()
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		defer func() {
 			cancel()
 			if err := <-done; err != nil {
@@ -177,8 +176,7 @@ func (r *rig) wantNoTargets() {
 }
 
 func (r *rig) awaitReconcile() {
-	time.Sleep(50 * time.Millisecond)
-	synctest.Wait()
+	synctest.Sleep(50 * time.Millisecond)
 }
 
 func TestNameIsSentWithinMilliseconds(t *testing.T) {
@@ -291,11 +289,9 @@ ha_sidecar_failover_breaker_open 1
 func TestOtherWaitsHaveAnEventToo_D5(t *testing.T) {
 	run(t, plantest.Cluster("remove attached data n1"), func(_ *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
-		time.Sleep(waitEventDelay - time.Second)
-		synctest.Wait()
+		synctest.Sleep(waitEventDelay - time.Second)
 		r.wantEvents()
-		time.Sleep(plan.ResyncPeriod + time.Second)
-		synctest.Wait()
+		synctest.Sleep(plan.ResyncPeriod + time.Second)
 		r.wantEvents("Pod/db-0 Warning FailoverDelayed: AttachmentMissing")
 	})
 }

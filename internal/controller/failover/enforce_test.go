@@ -146,8 +146,7 @@ func startEnforcing(t *testing.T, in plantest.Incident) *enforcement {
 			e.stopAfter(at.Sub(in.Now), pod, stopsUnasked)
 		}
 	}
-	time.Sleep(time.Second)
-	synctest.Wait()
+	synctest.Sleep(time.Second)
 	return e
 }
 

@@ -24,7 +24,6 @@ import (
 	"k8s.io/component-base/metrics"
 	"k8s.io/klog/v2"
 	"k8s.io/klog/v2/ktesting"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -128,8 +127,7 @@ func run(t *testing.T, change func(*Config), objects []runtime.Object, f func(*f
 				t.Errorf("Run: %v", err)
 			}
 		})
-		time.Sleep(time.Second) // Caches are waited for by polling.
-		synctest.Wait()
+		synctest.Sleep(time.Second) // Caches are waited for by polling.
 		f(r)
 		cancel()
 		wg.Wait()
@@ -151,8 +149,7 @@ func volReading(kind volume.ConditionKind, reason string) volume.Reading {
 
 // sleep advances the time and waits until the monitor is idle.
 func (r *fixture) sleep(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // flush also fires the timers that are due at once.
@@ -261,7 +258,7 @@ func (r *fixture) wantMetric(want string) {
 func newLease(node string, renewed time.Time) *coordinationv1.Lease {
 	return &coordinationv1.Lease{
 		ObjectMeta: metav1.ObjectMeta{Namespace: v1.NamespaceNodeLease, Name: node},
-		Spec:       coordinationv1.LeaseSpec{RenewTime: ptr.To(metav1.NewMicroTime(renewed))},
+		Spec:       coordinationv1.LeaseSpec{RenewTime: new(metav1.NewMicroTime(renewed))},
 	}
 }
 
@@ -270,7 +267,7 @@ func newVA(pv, node string) *storagev1.VolumeAttachment {
 		ObjectMeta: metav1.ObjectMeta{Name: "va-" + pv + "-" + node},
 		Spec: storagev1.VolumeAttachmentSpec{
 			Attacher: driver, NodeName: node,
-			Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: ptr.To(pv)},
+			Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: new(pv)},
 		},
 		Status: storagev1.VolumeAttachmentStatus{Attached: true},
 	}

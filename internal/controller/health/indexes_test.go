@@ -6,7 +6,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -78,7 +77,7 @@ func TestSourceOf(t *testing.T) {
 		pv     string
 		handle volume.Handle
 	}{
-		"by name":                {storagev1.VolumeAttachmentSource{PersistentVolumeName: ptr.To("pv")}, "pv", ""},
+		"by name":                {storagev1.VolumeAttachmentSource{PersistentVolumeName: new("pv")}, "pv", ""},
 		"inline":                 {storagev1.VolumeAttachmentSource{InlineVolumeSpec: inline(driver)}, "", "vol"},
 		"inline, another driver": {storagev1.VolumeAttachmentSource{InlineVolumeSpec: inline("other")}, "", ""},
 		"empty":                  {storagev1.VolumeAttachmentSource{}, "", ""},

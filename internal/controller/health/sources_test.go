@@ -7,7 +7,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -108,8 +107,8 @@ func TestCSINodeReadings(t *testing.T) {
 		"healthy on 1.38":        {newCSINode("n1", storagev1.StorageHealthCondition{Status: "StorageHealthy"}), map[volume.Handle]volume.State{"block": volume.StateHealthy, "file": volume.StateHealthy}},
 		"healthy beside a fault": {newCSINode("n1", storagev1.StorageHealthCondition{Status: "StorageHealthy"}, unreachable), map[volume.Handle]volume.State{"block": volume.StateInaccessible, "file": volume.StateInaccessible}},
 		"unknown on 1.38":        {newCSINode("n1", storagev1.StorageHealthCondition{Status: "StorageHealthUnknown"}), map[volume.Handle]volume.State{"block": volume.StateDegraded, "file": volume.StateDegraded}},
-		"one access mode":        {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.AccessMode = ptr.To(v1.ReadWriteMany) })), map[volume.Handle]volume.State{"block": volume.StateInaccessible, "file": volume.StateHealthy}},
-		"one volume mode":        {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.VolumeMode = ptr.To(v1.PersistentVolumeFilesystem) })), map[volume.Handle]volume.State{"block": volume.StateHealthy, "file": volume.StateInaccessible}},
+		"one access mode":        {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.AccessMode = new(v1.ReadWriteMany) })), map[volume.Handle]volume.State{"block": volume.StateInaccessible, "file": volume.StateHealthy}},
+		"one volume mode":        {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.VolumeMode = new(v1.PersistentVolumeFilesystem) })), map[volume.Handle]volume.State{"block": volume.StateHealthy, "file": volume.StateInaccessible}},
 		"entry removed":          {newCSINode("n1"), map[volume.Handle]volume.State{"block": volume.StateHealthy, "file": volume.StateHealthy}},
 		"driver unregistered":    {&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "n1"}}, map[volume.Handle]volume.State{}},
 	} {

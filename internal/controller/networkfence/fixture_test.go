@@ -286,6 +286,5 @@ func (f *fixture) start(stated ...string) {
 }
 
 func advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }

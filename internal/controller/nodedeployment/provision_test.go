@@ -142,8 +142,7 @@ func TestExactlyOneNodeProvisions(t *testing.T) {
 			}
 			c := newCluster(t, newAPI(objects...), capacities, getCapacity, coarse)
 			// Without GET_CAPACITY, each node may try each claim in vain.
-			time.Sleep(30 * time.Minute)
-			synctest.Wait()
+			synctest.Sleep(30 * time.Minute)
 			c.check(t, claims)
 			calls := 0
 			for _, node := range c.nodes {
@@ -166,8 +165,7 @@ func TestWaitingCostsNoWorker(t *testing.T) {
 			objects = append(objects, newClaim(fmt.Sprintf("c%d", i), "fast"))
 		}
 		c := newCluster(t, newAPI(objects...), []int{100}, true)
-		time.Sleep(DefaultBaseDelay + time.Second) // and a retry
-		synctest.Wait()
+		synctest.Sleep(DefaultBaseDelay + time.Second) // and a retry
 		c.check(t, 100)
 	})
 }
@@ -181,11 +179,9 @@ func TestDelayedBindingFollowsTheScheduler(t *testing.T) {
 		c := newCluster(t, a, []int{0, 1}, true)
 		choose := func(node string) {
 			fakeapi.Edit(a.Server, "default", "c", selectedBy(node))
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 		}
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		synctest.Sleep(time.Hour)
 		if a.writes.Load() > 0 {
 			t.Fatal("a node acquired a claim that waits for a pod")
 		}
@@ -204,8 +200,7 @@ func TestAClaimThatDoesNotFitMovesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI(newClass("fast"), newClaim("c", "fast", selectedBy("node-0")))
 		c := newCluster(t, a, []int{0, 1}, false)
-		time.Sleep(10 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Minute)
 		c.check(t, 1)
 	})
 }

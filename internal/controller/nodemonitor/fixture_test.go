@@ -185,8 +185,7 @@ func (s *fixture) start() {
 }
 
 func (s *fixture) sleep(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // report reads the report from the CSINode.

@@ -231,8 +231,7 @@ func (f *fixture) check(err error) {
 
 // advance lets d pass and waits until the controller is idle.
 func (f *fixture) advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func (f *fixture) claim() *v1.PersistentVolumeClaim {

@@ -233,8 +233,7 @@ func (w *world) writeCount() int {
 }
 
 func (*world) wait(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func (w *world) ok(err error) {

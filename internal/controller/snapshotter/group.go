@@ -149,11 +149,11 @@ func (group) status(c *content, s snapshot) fields {
 	var members []groupv1.VolumeSnapshotInfo
 	for _, m := range s.members {
 		member := groupv1.VolumeSnapshotInfo{
-			VolumeHandle: m.GetSourceVolumeId(), SnapshotHandle: m.GetSnapshotId(), ReadyToUse: ptr.To(m.GetReadyToUse()),
-			CreationTime: ptr.To(cmp.Or(timeOf(m.GetCreationTime()), s.created).UnixNano()),
+			VolumeHandle: m.GetSourceVolumeId(), SnapshotHandle: m.GetSnapshotId(), ReadyToUse: new(m.GetReadyToUse()),
+			CreationTime: new(cmp.Or(timeOf(m.GetCreationTime()), s.created).UnixNano()),
 		}
 		if m.GetSizeBytes() > 0 {
-			member.RestoreSize = ptr.To(m.GetSizeBytes())
+			member.RestoreSize = new(m.GetSizeBytes())
 		}
 		members = append(members, member)
 	}

@@ -75,8 +75,7 @@ func TestWhenAKeyIsReconciledAgain(t *testing.T) {
 					return c.steps[len(times)-1](l)
 				})
 				l.Add("key")
-				time.Sleep(24 * time.Hour)
-				synctest.Wait()
+				synctest.Sleep(24 * time.Hour)
 				var delays []time.Duration
 				for i := range times[1:] {
 					delays = append(delays, times[i+1].Sub(times[i]))

@@ -30,8 +30,7 @@ func TestIsLeaderEndsWithTheDeadline(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newServer().start(t, "me", "a", "b")
 				<-r.leads
-				time.Sleep(7 * time.Second) // renewed at 6s
-				synctest.Wait()
+				synctest.Sleep(7 * time.Second) // renewed at 6s
 				r.link.on(hook)
 				time.Sleep(deadline - time.Second - time.Millisecond)
 				if !r.IsLeader() {

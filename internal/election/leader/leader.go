@@ -16,8 +16,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/leaderelection"
@@ -90,7 +90,7 @@ func (c *Config) complete() error {
 			c.RenewDeadline, leaderelection.JitterFactor, c.RetryPeriod)
 	}
 	if c.Identity == "" {
-		c.Identity = uuid.NewString()
+		c.Identity = uuid.New().String()
 		if host, err := os.Hostname(); err == nil {
 			c.Identity = host + "_" + c.Identity // shows which Pod leads
 		}

@@ -24,8 +24,7 @@ func TestLeadsAfterAcquiringAllLeasesInOrder(t *testing.T) {
 		s.give("second", "old-sidecar", 15)
 		s.give("third", "", 1)
 		r := s.start(t, "me", "first", "second", "third")
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if got := s.holder("first"); got != "me" {
 			t.Errorf("first lease is held by %q, want me", got)
 		}

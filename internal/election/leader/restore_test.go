@@ -24,8 +24,7 @@ func TestReplicasExitAfterARestore(t *testing.T) {
 				first := s.start(t, "first", "a")
 				<-first.leads
 				second := s.start(t, "second", "a")
-				time.Sleep(time.Minute)
-				synctest.Wait()
+				synctest.Sleep(time.Minute)
 
 				restored := newServer()
 				fill(restored)

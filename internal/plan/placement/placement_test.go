@@ -9,7 +9,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 )
 
 // fixture has two nodes in two zones. The tests check whether the pod "db" can move from "old" to
@@ -59,7 +58,7 @@ func (s *fixture) makeEphemeral() {
 	delete(s.Claims, types.NamespacedName{Namespace: "a", Name: "data"})
 	s.db.Spec.Volumes[0].VolumeSource = v1.VolumeSource{Ephemeral: &v1.EphemeralVolumeSource{}}
 	s.claim.Name, s.pv.Spec.ClaimRef.Name = "db-data", "db-data"
-	s.claim.OwnerReferences = []metav1.OwnerReference{{Kind: "Pod", Name: "db", UID: s.db.UID, Controller: ptr.To(true)}}
+	s.claim.OwnerReferences = []metav1.OwnerReference{{Kind: "Pod", Name: "db", UID: s.db.UID, Controller: new(true)}}
 	s.Claims[types.NamespacedName{Namespace: "a", Name: "db-data"}] = s.claim
 }
 
@@ -73,7 +72,7 @@ func (s *fixture) makeInTree(zones string) {
 
 // requireDriver keeps pods off nodes without the driver.
 func (s *fixture) requireDriver(name string) {
-	s.CSIDrivers = map[string]*storagev1.CSIDriver{name: {Spec: storagev1.CSIDriverSpec{PreventPodSchedulingIfMissing: ptr.To(true)}}}
+	s.CSIDrivers = map[string]*storagev1.CSIDriver{name: {Spec: storagev1.CSIDriverSpec{PreventPodSchedulingIfMissing: new(true)}}}
 }
 
 func requestCPU(pod *v1.Pod, cpu string) {
@@ -99,12 +98,12 @@ func TestMisfit(t *testing.T) {
 		"preemption": {func(s *fixture) {
 			requestCPU(s.db, "1500m")
 			requestCPU(s.web, "1")
-			s.db.Spec.Priority = ptr.To(int32(1))
+			s.db.Spec.Priority = new(int32(1))
 		}, ""},
 		"no preemption": {func(s *fixture) {
 			requestCPU(s.db, "1500m")
 			requestCPU(s.web, "1")
-			s.db.Spec.Priority, s.db.Spec.PreemptionPolicy = ptr.To(int32(1)), ptr.To(v1.PreemptNever)
+			s.db.Spec.Priority, s.db.Spec.PreemptionPolicy = new(int32(1)), new(v1.PreemptNever)
 		}, "has too little cpu"},
 		"places": {func(s *fixture) { s.to.Status.Allocatable[v1.ResourcePods] = resource.MustParse("1") }, "has no place for another pod (1 of 1)"},
 		"host port": {func(s *fixture) {
@@ -131,7 +130,7 @@ func TestMisfit(t *testing.T) {
 			}}
 		}, "would have too many of these pods by topology.kubernetes.io/zone"},
 		"volume limit": {func(s *fixture) {
-			s.csiNode.Spec.Drivers[0].Allocatable = &storagev1.VolumeNodeResources{Count: ptr.To(int32(0))}
+			s.csiNode.Spec.Drivers[0].Allocatable = &storagev1.VolumeNodeResources{Count: new(int32(0))}
 		},
 			"may have 0 volumes of driver sim and has 0"},
 		"driver missing": {func(s *fixture) {
@@ -162,7 +161,7 @@ func TestMisfit(t *testing.T) {
 			s.web.Spec.Volumes = s.db.Spec.Volumes
 		}, "cannot run the pod: claim a/data is for one pod (ReadWriteOncePod), and pod a/web uses it"},
 		"claim gone": {func(s *fixture) { delete(s.Claims, types.NamespacedName{Namespace: "a", Name: "data"}) }, "cannot run the pod: claim a/data does not exist"},
-		"claim goes": {func(s *fixture) { s.claim.DeletionTimestamp = ptr.To(metav1.Now()) }, "cannot run the pod: claim a/data is being deleted"},
+		"claim goes": {func(s *fixture) { s.claim.DeletionTimestamp = new(metav1.Now()) }, "cannot run the pod: claim a/data is being deleted"},
 		"claim of another pod": {func(s *fixture) {
 			s.makeEphemeral()
 			s.db.Spec.NodeName, s.claim.OwnerReferences[0].UID = "", "another"
@@ -228,7 +227,7 @@ func TestMoveOfAResizedPod(t *testing.T) {
 func TestSpreadAfterPreemption(t *testing.T) {
 	s := newFixture()
 	moved := s.db.DeepCopy()
-	moved.Name, moved.UID, moved.DeletionTimestamp = "moved", "moved", ptr.To(metav1.Now())
+	moved.Name, moved.UID, moved.DeletionTimestamp = "moved", "moved", new(metav1.Now())
 	s.Pods["old"] = append(s.Pods["old"], moved)
 	s.db.Spec.TopologySpreadConstraints = []v1.TopologySpreadConstraint{{
 		MaxSkew: 1, TopologyKey: v1.LabelHostname, WhenUnsatisfiable: v1.DoNotSchedule, LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "db"}},
@@ -237,7 +236,7 @@ func TestSpreadAfterPreemption(t *testing.T) {
 	if got, want := New(s).Group([]*v1.Pod{s.db}, moves).Misfit("new"), "would have too many of these pods"; !strings.HasPrefix(got, want) {
 		t.Errorf("beside the successor: %q, want %q", got, want)
 	}
-	s.db.Spec.Priority = ptr.To(int32(1))
+	s.db.Spec.Priority = new(int32(1))
 	if got := New(s).Group([]*v1.Pod{s.db}, moves).Misfit("new"); got != "" {
 		t.Errorf("instead of the successor: %q", got)
 	}
@@ -255,9 +254,9 @@ func TestNewVolumeOfAMove(t *testing.T) {
 	claim.Name, claim.Spec.VolumeName, pv.Name, pv.Spec.ClaimRef.Name, pv.Spec.CSI.VolumeHandle = "next", "pv-2", "pv-2", "next", "h2"
 	s.Claims[types.NamespacedName{Namespace: "a", Name: "next"}], s.Volumes["pv-2"] = claim, pv
 	s.Attachments = map[string][]*storagev1.VolumeAttachment{"new": {{Spec: storagev1.VolumeAttachmentSpec{
-		Attacher: "sim", NodeName: "new", Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: ptr.To("pv")},
+		Attacher: "sim", NodeName: "new", Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: new("pv")},
 	}}}}
-	s.csiNode.Spec.Drivers[0].Allocatable = &storagev1.VolumeNodeResources{Count: ptr.To(int32(2))}
+	s.csiNode.Spec.Drivers[0].Allocatable = &storagev1.VolumeNodeResources{Count: new(int32(2))}
 	if got, want := New(s).Group([]*v1.Pod{next}, []Move{{Pod: s.db, To: "new"}}).Misfit("new"), "may have 2 volumes of driver sim and has 2"; got != want {
 		t.Errorf("Misfit() = %q, want %q", got, want)
 	}

@@ -13,7 +13,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -133,7 +132,7 @@ func (t *Tracker) ofMovedPod(f failure, m status.PastMove, key, claim string) ou
 		return o
 	}
 
-	owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: cmp.Or(m.OwnerKind, "StatefulSet"), Controller: ptr.To(true)}
+	owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: cmp.Or(m.OwnerKind, "StatefulSet"), Controller: new(true)}
 	if m.OwnerKind == "" && len(t.replicaSetsOfClaim(namespace+"/"+claim)) > 0 {
 		owner.Kind = "ReplicaSet"
 	}

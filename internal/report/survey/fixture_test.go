@@ -187,8 +187,7 @@ func (f *fixture) start() {
 }
 
 func advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func (f *fixture) report(q Query) status.Report {

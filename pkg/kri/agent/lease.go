@@ -8,7 +8,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 )
 
 // leaseKeeper renews the node's Lease. It never deletes the Lease, because kube-controller-manager must
@@ -68,8 +67,8 @@ func (k *leaseKeeper) create(ctx context.Context) error {
 }
 
 func (k *leaseKeeper) fill(lease *coordinationv1.Lease) {
-	lease.Spec.HolderIdentity = ptr.To(k.cfg.Name)
-	lease.Spec.LeaseDurationSeconds = ptr.To(int32(k.cfg.LeaseDuration.Seconds()))
+	lease.Spec.HolderIdentity = new(k.cfg.Name)
+	lease.Spec.LeaseDurationSeconds = new(int32(k.cfg.LeaseDuration.Seconds()))
 	lease.Spec.RenewTime = &metav1.MicroTime{Time: k.cfg.Clock.Now()}
 }
 

@@ -108,9 +108,9 @@ func (s workerState) unwanted() bool {
 func (s workerState) grace() *int64 {
 	switch {
 	case s.gone:
-		return ptr.To(LeftoverGrace)
+		return new(LeftoverGrace)
 	case s.pod.DeletionTimestamp != nil && s.pod.DeletionGracePeriodSeconds != nil:
-		return ptr.To(max(1, *s.pod.DeletionGracePeriodSeconds))
+		return new(max(1, *s.pod.DeletionGracePeriodSeconds))
 	}
 	return nil
 }

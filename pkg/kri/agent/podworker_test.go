@@ -185,7 +185,7 @@ func (r *loopRig) create(uid types.UID) *v1.Pod {
 func (r *loopRig) terminate(uid types.UID, grace int64) {
 	r.t.Helper()
 	r.change(uid, func(pod *v1.Pod) {
-		pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds = ptr.To(metav1.Now()), &grace
+		pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds = new(metav1.Now()), &grace
 		pod.Finalizers = []string{"kept"} // Or the fake would drop it.
 	})
 }
@@ -399,7 +399,7 @@ func TestGrace(t *testing.T) {
 	if got := (workerState{pod: pod}).grace(); got != nil {
 		t.Errorf("not deleted: %d", *got)
 	}
-	pod.DeletionTimestamp = ptr.To(metav1.Now())
+	pod.DeletionTimestamp = new(metav1.Now())
 	for given, want := range map[int64]int64{0: 1, 1: 1, 30: 30} {
 		pod.DeletionGracePeriodSeconds = &given
 		if got := (workerState{pod: pod}).grace(); *got != want {

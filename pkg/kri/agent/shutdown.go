@@ -55,7 +55,7 @@ func (l *podLoop) shutdownPod(ctx context.Context, st workerState) error {
 	}
 	grace := ptr.Deref(cmp.Or(st.grace(), st.pod.Spec.TerminationGracePeriodSeconds), v1.DefaultTerminationGracePeriodSeconds)
 	grace = max(1, min(grace, int64(l.cfg.ShutdownGrace.Seconds())))
-	if err := l.provider.KillPod(ctx, st.pod, seen.Running(), ptr.To(grace)); err != nil {
+	if err := l.provider.KillPod(ctx, st.pod, seen.Running(), new(grace)); err != nil {
 		return fmt.Errorf("stopping pod %s: %w", st.pod.Name, err)
 	}
 	if err := l.provider.DeletePod(ctx, st.pod); err != nil {

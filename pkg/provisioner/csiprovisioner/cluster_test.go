@@ -87,8 +87,7 @@ func (c *cluster) start() {
 // advance lets time pass, and returns the new events.
 func (c *cluster) advance(d time.Duration) (events []string) {
 	c.t.Helper()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	for {
 		select {
 		case e := <-c.events.Events:

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -69,7 +69,7 @@ func New(cfg Config) (*Journal, error) {
 		return nil, err
 	}
 	return &Journal{
-		cfg: cfg, holder: uuid.NewString(), removals: map[string]bool{}, where: map[string]*page{}, wake: make(chan struct{}, 1),
+		cfg: cfg, holder: uuid.New().String(), removals: map[string]bool{}, where: map[string]*page{}, wake: make(chan struct{}, 1),
 		opened: make(chan struct{}),
 	}, nil
 }

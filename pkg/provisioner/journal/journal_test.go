@@ -77,8 +77,7 @@ func TestRemovalGoesWithTheNextWriteOrWithinItsTime(t *testing.T) {
 		must(t, j.Put(t.Context(), "b", "2"))
 		equal(t, "after the next write", map[string]string{"b": "2"}, a.data())
 		j.Remove("b")
-		time.Sleep(DefaultRemoveWithin)
-		synctest.Wait()
+		synctest.Sleep(DefaultRemoveWithin)
 		if len(a.data()) != 0 {
 			t.Errorf("still there after %v: %v", DefaultRemoveWithin, a.data())
 		}
@@ -206,8 +205,7 @@ func TestPutGivesUpWithItsContextAndLeavesNothing(t *testing.T) {
 			t.Errorf("Put() = %v", err)
 		}
 		a.SetFault(nil)
-		time.Sleep(2 * DefaultRetryMax)
-		synctest.Wait()
+		synctest.Sleep(2 * DefaultRetryMax)
 		if len(a.data()) != 0 {
 			t.Errorf("a record that was given up stays: %v", a.data())
 		}

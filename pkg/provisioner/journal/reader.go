@@ -64,13 +64,12 @@ func (r Reader) list(ctx context.Context, next string) (*v1.ConfigMapList, error
 
 // reads reports whether a ConfigMap belongs to a selected journal.
 func (r Reader) reads(configMap string) bool {
-	i := strings.LastIndex(configMap, "-")
-	if i < 0 {
+	// Accept an invalid page number too, rather than miss a record.
+	of, _, found := strings.CutLast(configMap, "-")
+	if !found {
 		return false
 	}
 
-	// Accept an invalid page number too, rather than miss a record.
-	of := configMap[:i]
 	if of == r.Except {
 		return false
 	}

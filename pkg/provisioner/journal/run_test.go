@@ -45,8 +45,7 @@ func TestRemovalOutlastsAServerThatFails(t *testing.T) {
 		j.Remove("a")
 		time.Sleep(10 * DefaultTimeout)
 		a.SetFault(nil)
-		time.Sleep(2*DefaultRetryMax + DefaultRemoveWithin)
-		synctest.Wait()
+		synctest.Sleep(2*DefaultRetryMax + DefaultRemoveWithin)
 		if len(a.data()) != 0 {
 			t.Errorf("in the cluster: %v", a.data())
 		}
@@ -66,8 +65,7 @@ func TestRemovalOutlastsAPutThatFails(t *testing.T) {
 			t.Error("Put() succeeds")
 		}
 		a.SetFault(nil)
-		time.Sleep(2*DefaultRetryMax + DefaultRemoveWithin)
-		synctest.Wait()
+		synctest.Sleep(2*DefaultRetryMax + DefaultRemoveWithin)
 		if len(a.data()) != 0 {
 			t.Errorf("in the cluster: %v", a.data())
 		}
@@ -196,8 +194,7 @@ func TestPartialRemovalIsRetried(t *testing.T) {
 				j.Remove("twice")
 				time.Sleep(3 * DefaultRemoveWithin)
 				a.SetFault(nil)
-				time.Sleep(3 * DefaultRemoveWithin)
-				synctest.Wait()
+				synctest.Sleep(3 * DefaultRemoveWithin)
 				if _, ok := a.data()["twice"]; ok {
 					t.Errorf("the record stays: %v", a.data())
 				}

@@ -206,8 +206,7 @@ func (r *fixture) restart() {
 
 // advance moves the clock and waits for all work that is due.
 func (r *fixture) advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // run runs f with a started Protection.

@@ -179,11 +179,10 @@ func spread(claimName string, n int) int {
 
 	name := claimName
 	ordinal := uint32(0)
-	if dash := strings.LastIndexByte(claimName, '-'); dash >= 0 {
-		if number, err := strconv.ParseUint(claimName[dash+1:], 10, 32); err == nil {
-			name = claimName[:dash]
+	if prefix, suffix, found := strings.CutLast(claimName, "-"); found {
+		if number, err := strconv.ParseUint(suffix, 10, 32); err == nil {
+			name = prefix[strings.LastIndexByte(prefix, '-')+1:]
 			ordinal = uint32(number)
-			name = name[strings.LastIndexByte(name, '-')+1:]
 		}
 	}
 

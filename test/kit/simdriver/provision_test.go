@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/testing/protocmp"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/misbehave"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/simctl"
@@ -159,7 +158,7 @@ func TestGetCapacity(t *testing.T) {
 	volume := r.create(newVolume("v", sized(30), within([]*csi.Topology{zone("a")})))
 	want(zone("a"), 70, 80)
 	want(zone("b"), 100, 80)
-	r.must(r.ctl.SetLimit(t.Context(), simctl.Limit{Segments: zone("a").GetSegments(), Bytes: ptr.To[int64](20)}))
+	r.must(r.ctl.SetLimit(t.Context(), simctl.Limit{Segments: zone("a").GetSegments(), Bytes: new(int64(20))}))
 	want(zone("a"), 0, 0)
 	_, err := r.DeleteVolume(t.Context(), &csi.DeleteVolumeRequest{VolumeId: volume.GetVolumeId()})
 	r.must(err)

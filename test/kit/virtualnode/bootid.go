@@ -6,8 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-
-	"github.com/google/uuid"
+	"uuid"
 )
 
 const (
@@ -31,7 +30,7 @@ func bootID(root, given string, leftovers bool) (string, error) {
 		id = strings.TrimSpace(string(b))
 	}
 	if id == "" {
-		id = uuid.NewString()
+		id = uuid.New().String()
 	}
 	if err := os.WriteFile(path, []byte(id+"\n"), 0o644); err != nil {
 		return "", fmt.Errorf("saving the boot ID: %w", err)

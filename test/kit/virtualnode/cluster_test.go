@@ -17,7 +17,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/testcluster"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/csinode/csinodetest"
@@ -88,7 +87,7 @@ func nodeOf(t *testing.T, cluster *testcluster.Cluster, name string) Config {
 // scheduled makes a pod that the scheduler has to place.
 func scheduled(pod *v1.Pod) *v1.Pod {
 	pod.UID, pod.Spec.NodeName = "", ""
-	pod.Spec.TerminationGracePeriodSeconds = ptr.To(int64(2))
+	pod.Spec.TerminationGracePeriodSeconds = new(int64(2))
 	return pod
 }
 
@@ -180,7 +179,7 @@ func makeClaim(t *testing.T, client kubernetes.Interface) {
 		_, err = client.CoreV1().PersistentVolumeClaims("default").Create(t.Context(), &v1.PersistentVolumeClaim{
 			ObjectMeta: metav1.ObjectMeta{Name: "data"},
 			Spec: v1.PersistentVolumeClaimSpec{
-				AccessModes: modes, VolumeName: "pv", StorageClassName: ptr.To(""), Resources: v1.VolumeResourceRequirements{Requests: size},
+				AccessModes: modes, VolumeName: "pv", StorageClassName: new(""), Resources: v1.VolumeResourceRequirements{Requests: size},
 			},
 		}, metav1.CreateOptions{})
 	}
@@ -197,7 +196,7 @@ func testPartition(t *testing.T, node *agentRig) {
 	if err := node.ctl.Inject(t.Context(), nodectl.Partition); err != nil {
 		t.Fatal(err)
 	}
-	node.delete("island", metav1.DeleteOptions{GracePeriodSeconds: ptr.To(int64(0))})
+	node.delete("island", metav1.DeleteOptions{GracePeriodSeconds: new(int64(0))})
 	steadily(t, "the process knows nothing of it", func() bool { return alive(pid) && node.gone("island") })
 	if err := node.ctl.Release(t.Context()); err != nil {
 		t.Fatal(err)

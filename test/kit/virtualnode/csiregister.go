@@ -15,7 +15,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/retry"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/csinode"
@@ -109,7 +108,7 @@ func wrap(what string, err error) error {
 func csiNodeDriver(info csinode.Info) storagev1.CSINodeDriver {
 	d := storagev1.CSINodeDriver{Name: info.Name, NodeID: info.NodeID, TopologyKeys: slices.Sorted(maps.Keys(info.Topology))}
 	if info.MaxVolumes > 0 {
-		d.Allocatable = &storagev1.VolumeNodeResources{Count: ptr.To(int32(info.MaxVolumes))}
+		d.Allocatable = &storagev1.VolumeNodeResources{Count: new(int32(info.MaxVolumes))}
 	}
 	return d
 }

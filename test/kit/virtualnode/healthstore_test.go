@@ -11,7 +11,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	testingclock "k8s.io/utils/clock/testing"
-	"k8s.io/utils/ptr"
 )
 
 func TestHealthStore(t *testing.T) {
@@ -72,7 +71,7 @@ func TestHealthStoreAfterRestart(t *testing.T) {
 
 func TestStorageTransitions(t *testing.T) {
 	now, later := metav1.NewTime(t0), metav1.NewTime(t0.Add(time.Hour))
-	block := ptr.To(v1.PersistentVolumeBlock)
+	block := new(v1.PersistentVolumeBlock)
 	a := storagev1.StorageHealthCondition{Status: storagev1.StorageDegraded, Reason: "A"}
 	b := storagev1.StorageHealthCondition{Status: storagev1.StorageDegraded, Reason: "A", VolumeMode: block}
 	first := keepTransitions(nil, []storagev1.StorageHealthCondition{a}, now)

@@ -11,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/agent"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
@@ -59,7 +58,7 @@ func (p *podProvider) cleanup(ctx context.Context, uid types.UID, running contai
 	if len(running.Containers) > 0 {
 		klog.FromContext(ctx).Info("Killing containers of a pod that is gone", "pod", klog.KObj(pod), "uid", uid)
 	}
-	if err := p.KillPod(ctx, pod, running, ptr.To(agent.LeftoverGrace)); err != nil {
+	if err := p.KillPod(ctx, pod, running, new(agent.LeftoverGrace)); err != nil {
 		return err
 	}
 	if uid == "" { // Volumes without a pod.

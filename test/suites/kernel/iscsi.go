@@ -3,8 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/guestos"
 )
@@ -81,7 +80,7 @@ func (t *trial) newFile(suffix string) string {
 
 func (t *trial) serveLUN(model string) {
 	t.backing = t.newFile(".img")
-	store := t.NewBackstore(guestos.Backstore{File: t.backing, Size: diskSize, Serial: uuid.NewString(), Vendor: "TEST", Product: model})
+	store := t.NewBackstore(guestos.Backstore{File: t.backing, Size: diskSize, Serial: uuid.New().String(), Vendor: "TEST", Product: model})
 	t.Mkdir(filepath.Dir(t.lunLink()))
 	t.Symlink(store, t.lunLink())
 	t.EnableTarget(t.iqn())

@@ -334,8 +334,7 @@ func (w *world) do(f func()) {
 func (w *world) run(d time.Duration) {
 	for range d / time.Second {
 		w.do(w.step)
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if w.afterStep != nil {
 			w.afterStep()
 		}

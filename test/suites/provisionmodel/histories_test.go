@@ -57,8 +57,7 @@ func (w *world) play() {
 	w.newNodes()
 	for range steps {
 		w.step()
-		time.Sleep(w.within("step", 2*time.Second) / time.Duration(1+w.draw("step", 10)))
-		synctest.Wait()
+		synctest.Sleep(w.within("step", 2*time.Second) / time.Duration(1+w.draw("step", 10)))
 	}
 	w.logf("nothing fails any more")
 	w.healthy.Store(true)
@@ -106,8 +105,7 @@ func (w *world) converge() {
 		w.start()
 	}
 	for range 10 {
-		time.Sleep(retryMax)
-		synctest.Wait()
+		synctest.Sleep(retryMax)
 		w.bind()
 	}
 }
@@ -115,8 +113,7 @@ func (w *world) converge() {
 // checkIdle finds calls and writes while there is nothing to do.
 func (w *world) checkIdle() {
 	changes, calls := len(w.api.Changes()), w.driver.calls
-	time.Sleep(time.Hour)
-	synctest.Wait()
+	synctest.Sleep(time.Hour)
 	if len(w.api.Changes()) != changes || w.driver.calls != calls {
 		w.violated("%d calls and %d writes in an idle hour", w.driver.calls-calls, len(w.api.Changes())-changes)
 	}

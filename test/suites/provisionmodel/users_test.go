@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -90,7 +89,7 @@ func (w *world) newClaim(source *v1.PersistentVolumeClaim) {
 	claim := &v1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(fmt.Sprint(w.claimsCreated)), Annotations: map[string]string{provisioner.AnnotationStorageProvisioner: driverName}},
 		Spec: v1.PersistentVolumeClaimSpec{
-			AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}, StorageClassName: ptr.To([]string{"retain", "delete"}[w.draw("class", 2)]),
+			AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}, StorageClassName: new([]string{"retain", "delete"}[w.draw("class", 2)]),
 			Resources: v1.VolumeResourceRequirements{Requests: v1.ResourceList{v1.ResourceStorage: resource.MustParse("1Gi")}},
 		},
 		Status: v1.PersistentVolumeClaimStatus{Phase: v1.ClaimPending},

@@ -9,7 +9,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/kubernetes/pkg/scheduler/framework/plugins/names"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/plan/placement"
 )
@@ -80,7 +79,7 @@ func TestEachFilter(t *testing.T) {
 			web.Spec.Volumes = db.Spec.Volumes
 		}},
 		{"volume limit", names.NodeVolumeLimits, func(w *world, _, _ *v1.Pod, _ *v1.Node) {
-			w.csiNodes[1].Spec.Drivers[0].Allocatable = &storagev1.VolumeNodeResources{Count: ptr.To(int32(0))}
+			w.csiNodes[1].Spec.Drivers[0].Allocatable = &storagev1.VolumeNodeResources{Count: new(int32(0))}
 		}},
 		{"volume affinity", names.VolumeBinding, func(w *world, _, _ *v1.Pod, _ *v1.Node) {
 			w.volumes[0].Spec.NodeAffinity = &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{{
@@ -97,7 +96,7 @@ func TestEachFilter(t *testing.T) {
 		{"anti-affinity", names.InterPodAffinity, func(_ *world, db, _ *v1.Pod, _ *v1.Node) { db.Spec.Affinity.PodAntiAffinity = apart("web") }},
 		{"anti-affinity of the other", names.InterPodAffinity, func(_ *world, _, web *v1.Pod, _ *v1.Node) { web.Spec.Affinity.PodAntiAffinity = apart("db") }},
 		{"feature of the kubelet", names.NodeDeclaredFeatures, func(_ *world, db, _ *v1.Pod, n1 *v1.Node) {
-			db.Spec.HostNetwork, db.Spec.HostUsers, n1.Status.DeclaredFeatures = true, ptr.To(false), nil
+			db.Spec.HostNetwork, db.Spec.HostUsers, n1.Status.DeclaredFeatures = true, new(false), nil
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

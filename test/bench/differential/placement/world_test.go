@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
@@ -69,7 +68,7 @@ func drawWorld(t *rapid.T) *world {
 	for _, name := range []string{driver, other} {
 		d := &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: name}}
 		if w.once(4, "driver must be there") {
-			d.Spec.PreventPodSchedulingIfMissing = ptr.To(true)
+			d.Spec.PreventPodSchedulingIfMissing = new(true)
 		}
 		w.drivers = append(w.drivers, d)
 	}
@@ -149,7 +148,7 @@ func (w *world) addNode(name string) {
 		}
 		d := storagev1.CSINodeDriver{Name: each, NodeID: name}
 		if w.once(2, "limit of "+each) {
-			d.Allocatable = &storagev1.VolumeNodeResources{Count: ptr.To(int32(w.upTo(3, "limit")))}
+			d.Allocatable = &storagev1.VolumeNodeResources{Count: new(int32(w.upTo(3, "limit")))}
 		}
 		csiNode.Spec.Drivers = append(csiNode.Spec.Drivers, d)
 	}
@@ -185,7 +184,7 @@ func (w *world) addVolume(name string) {
 	}
 	switch w.upTo(40, "claim is") {
 	case 38:
-		claim.DeletionTimestamp = ptr.To(metav1.Now())
+		claim.DeletionTimestamp = new(metav1.Now())
 	case 39:
 		claim.Status.Phase = v1.ClaimLost
 	case 40:
@@ -242,7 +241,7 @@ func (w *world) addPod(name string) {
 	if w.once(4, "init container") {
 		c := w.container("init")
 		if w.once(2, "sidecar") {
-			c.RestartPolicy = ptr.To(v1.ContainerRestartPolicyAlways)
+			c.RestartPolicy = new(v1.ContainerRestartPolicyAlways)
 		}
 		spec.InitContainers = []v1.Container{c}
 	}
@@ -256,8 +255,8 @@ func (w *world) addPod(name string) {
 		w.resize(pod)
 	}
 	if w.once(4, "priority") {
-		spec.Priority = ptr.To(pick(w, "priority is", int32(10), 10, 20, -1))
-		spec.PreemptionPolicy = ptr.To(pick(w, "preemption", v1.PreemptLowerPriority, v1.PreemptNever))
+		spec.Priority = new(pick(w, "priority is", int32(10), 10, 20, -1))
+		spec.PreemptionPolicy = new(pick(w, "preemption", v1.PreemptLowerPriority, v1.PreemptNever))
 	}
 	if w.once(4, "tolerates") {
 		spec.Tolerations = []v1.Toleration{pick(w, "toleration",
@@ -269,10 +268,10 @@ func (w *world) addPod(name string) {
 			v1.Toleration{Key: v1.TaintNodeUnschedulable, Operator: v1.TolerationOpExists})}
 	}
 	if w.once(8, "terminating") {
-		pod.DeletionTimestamp = ptr.To(metav1.Now())
+		pod.DeletionTimestamp = new(metav1.Now())
 	}
 	if w.once(12, "needs a feature") {
-		spec.HostNetwork, spec.HostUsers = true, ptr.To(false)
+		spec.HostNetwork, spec.HostUsers = true, new(false)
 	}
 	w.constrain(pod)
 	w.mount(pod)
@@ -339,13 +338,13 @@ func (w *world) constrain(pod *v1.Pod) {
 			WhenUnsatisfiable: pick(w, "unsatisfiable", v1.DoNotSchedule, v1.DoNotSchedule, v1.ScheduleAnyway),
 		}
 		if w.once(3, "domains") {
-			c.MinDomains = ptr.To(int32(1 + w.upTo(2, "min domains")))
+			c.MinDomains = new(int32(1 + w.upTo(2, "min domains")))
 		}
 		if w.once(3, "affinity policy") {
-			c.NodeAffinityPolicy = ptr.To(pick(w, "affinity is", v1.NodeInclusionPolicyHonor, v1.NodeInclusionPolicyIgnore))
+			c.NodeAffinityPolicy = new(pick(w, "affinity is", v1.NodeInclusionPolicyHonor, v1.NodeInclusionPolicyIgnore))
 		}
 		if w.once(3, "taints policy") {
-			c.NodeTaintsPolicy = ptr.To(pick(w, "taints are", v1.NodeInclusionPolicyHonor, v1.NodeInclusionPolicyIgnore))
+			c.NodeTaintsPolicy = new(pick(w, "taints are", v1.NodeInclusionPolicyHonor, v1.NodeInclusionPolicyIgnore))
 		}
 		if w.once(3, "label keys") {
 			c.MatchLabelKeys = []string{"version", "absent"}
@@ -384,9 +383,9 @@ func (w *world) addEphemeral(pod *v1.Pod, name string) {
 	claim := &v1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: pod.Namespace, Name: name, UID: types.UID(name),
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: pod.Name, UID: pod.UID, Controller: ptr.To(true)}},
+			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: pod.Name, UID: pod.UID, Controller: new(true)}},
 		},
-		Spec:   v1.PersistentVolumeClaimSpec{StorageClassName: ptr.To(boundless)},
+		Spec:   v1.PersistentVolumeClaimSpec{StorageClassName: new(boundless)},
 		Status: v1.PersistentVolumeClaimStatus{Phase: v1.ClaimPending},
 	}
 	w.claims = append(w.claims, claim)
@@ -406,7 +405,7 @@ func (w *world) addEphemeral(pod *v1.Pod, name string) {
 		MatchExpressions: []v1.NodeSelectorRequirement{{Key: v1.LabelHostname, Operator: v1.NodeSelectorOpIn, Values: []string{pod.Spec.NodeName}}},
 	}}}}
 	w.volumes = append(w.volumes, pv)
-	claim.Spec.VolumeName, claim.Spec.StorageClassName = name, ptr.To(driver)
+	claim.Spec.VolumeName, claim.Spec.StorageClassName = name, new(driver)
 	claim.Annotations, claim.Status.Phase = map[string]string{"pv.kubernetes.io/bind-completed": "yes"}, v1.ClaimBound
 }
 

@@ -7,16 +7,15 @@ import (
 	"sync"
 	"testing"
 
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 )
 
 func TestRoomAt(t *testing.T) {
 	limits := []Limit{
-		{Bytes: ptr.To[int64](100)},
-		{Segments: zone("b"), Bytes: ptr.To[int64](50), MaximumVolumeSize: ptr.To[int64](20)},
-		{Segments: rack("b", "1"), Bytes: ptr.To[int64](30)},
-		{Segments: zone("c"), MaximumVolumeSize: ptr.To[int64](7)},
+		{Bytes: new(int64(100))},
+		{Segments: zone("b"), Bytes: new(int64(50)), MaximumVolumeSize: new(int64(20))},
+		{Segments: rack("b", "1"), Bytes: new(int64(30))},
+		{Segments: zone("c"), MaximumVolumeSize: new(int64(7))},
 	}
 	volumes := []Volume{
 		{Topology: zone("a"), Capacity: 60}, {Topology: zone("b"), Capacity: 10}, {Topology: rack("b", "1"), Capacity: 25},
@@ -83,9 +82,9 @@ func TestSetLimit(t *testing.T) {
 		}
 	}
 	wantRoom(zone("a"), math.MaxInt64)
-	set(Limit{Bytes: ptr.To[int64](10)})
-	set(Limit{Segments: zone("a"), Bytes: ptr.To[int64](20)})
-	set(Limit{Segments: zone("a"), Bytes: ptr.To[int64](30)})
+	set(Limit{Bytes: new(int64(10))})
+	set(Limit{Segments: zone("a"), Bytes: new(int64(20))})
+	set(Limit{Segments: zone("a"), Bytes: new(int64(30))})
 	wantRoom(zone("a"), 30)
 	wantRoom(zone("b"), 10)
 	wantRoom(nil, 10)
@@ -95,14 +94,14 @@ func TestSetLimit(t *testing.T) {
 		}
 	}
 	wantRoom(nil, 40) // of the two zones
-	set(Limit{Segments: zone("a"), MaximumVolumeSize: ptr.To[int64](5)})
+	set(Limit{Segments: zone("a"), MaximumVolumeSize: new(int64(5))})
 	wantRoom(nil, math.MaxInt64) // a zone without a limit, and no overflow
 	set(Limit{Segments: zone("a")})
 	wantRoom(zone("a"), 10)
 	set(Limit{})
 	wantRoom(zone("b"), math.MaxInt64)
 	set(Limit{})
-	for _, bad := range []Limit{{Bytes: ptr.To[int64](-1)}, {MaximumVolumeSize: ptr.To[int64](0)}} {
+	for _, bad := range []Limit{{Bytes: new(int64(-1))}, {MaximumVolumeSize: new(int64(0))}} {
 		if err := s.SetLimit(t.Context(), bad); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%+v: %v", bad, err)
 		}
@@ -114,7 +113,7 @@ func TestSetLimit(t *testing.T) {
 func TestNeverOverTheLimit(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
-	if err := s.SetLimit(t.Context(), Limit{Bytes: ptr.To[int64](10)}); err != nil {
+	if err := s.SetLimit(t.Context(), Limit{Bytes: new(int64(10))}); err != nil {
 		t.Fatal(err)
 	}
 	var group sync.WaitGroup
@@ -148,7 +147,7 @@ func TestCapacityModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := open(t, t.TempDir())
 		const limit = 20
-		if err := s.SetLimit(t.Context(), Limit{Bytes: ptr.To[int64](limit)}); err != nil {
+		if err := s.SetLimit(t.Context(), Limit{Bytes: new(int64(limit))}); err != nil {
 			rt.Fatal(err)
 		}
 		held, names := map[string]int64{}, rapid.SampledFrom([]string{"a", "b", "c", "d"})

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"k8s.io/utils/ptr"
 )
 
 // wantLedgerExists: what the ledger shows as made and not deleted is what exists.
@@ -113,7 +112,7 @@ func TestCreateRepeats(t *testing.T) {
 	if err := s.DeleteVolume(t.Context(), data); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.SetLimit(t.Context(), Limit{Bytes: ptr.To[int64](0)}); err != nil {
+	if err := s.SetLimit(t.Context(), Limit{Bytes: new(int64(0))}); err != nil {
 		t.Fatal(err)
 	}
 	got, err := s.Create(t.Context(), spec)

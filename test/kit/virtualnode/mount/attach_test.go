@@ -13,7 +13,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/csinode/csinodetest"
@@ -109,7 +108,7 @@ func TestMountTrustsOnlyLiveReads(t *testing.T) {
 		}, "not attached to the node any more"},
 		"attachment deleting": {func(r *rig) {
 			r.setVA(name, func(va *storagev1.VolumeAttachment) {
-				va.DeletionTimestamp, va.Finalizers = ptr.To(metav1.Now()), []string{"f"}
+				va.DeletionTimestamp, va.Finalizers = new(metav1.Now()), []string{"f"}
 			})
 		}, "is being deleted"},
 		"attachment not attached": {func(r *rig) {
@@ -152,7 +151,7 @@ func TestUnattachableDriver(t *testing.T) {
 	r.newVolume("v")
 	r.driver.OnCall = nil
 	r.create(&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: driverName}, Spec: storagev1.CSIDriverSpec{
-		AttachRequired: ptr.To(false), PodInfoOnMount: ptr.To(true),
+		AttachRequired: new(false), PodInfoOnMount: new(true),
 	}})
 	r.mustMount(claimPod("a", "v"))
 	r.wantInUse()

@@ -13,7 +13,6 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"google.golang.org/grpc/codes"
@@ -34,7 +33,7 @@ func TestLocalVolumes(t *testing.T) {
 		"secret":      {Secret: &v1.SecretVolumeSource{Optional: new(true)}},
 		"configMap":   {ConfigMap: &v1.ConfigMapVolumeSource{Optional: new(true)}},
 		"downwardAPI": {DownwardAPI: &v1.DownwardAPIVolumeSource{}},
-		"hostPath":    {HostPath: &v1.HostPathVolumeSource{Path: made, Type: ptr.To(v1.HostPathDirectoryOrCreate)}},
+		"hostPath":    {HostPath: &v1.HostPathVolumeSource{Path: made, Type: new(v1.HostPathDirectoryOrCreate)}},
 	} {
 		t.Run(what, func(t *testing.T) {
 			r := newRig(t)
@@ -63,8 +62,8 @@ func TestLocalVolumesRefused(t *testing.T) {
 	for want, source := range map[string]v1.VolumeSource{
 		"does not support":         {NFS: &v1.NFSVolumeSource{}},
 		"is not absolute":          {HostPath: &v1.HostPathVolumeSource{Path: "relative"}},
-		"is not a directory":       {HostPath: &v1.HostPathVolumeSource{Path: file, Type: ptr.To(v1.HostPathDirectory)}},
-		"no such file":             {HostPath: &v1.HostPathVolumeSource{Path: file + "x", Type: ptr.To(v1.HostPathDirectory)}},
+		"is not a directory":       {HostPath: &v1.HostPathVolumeSource{Path: file, Type: new(v1.HostPathDirectory)}},
+		"no such file":             {HostPath: &v1.HostPathVolumeSource{Path: file + "x", Type: new(v1.HostPathDirectory)}},
 		"x is of a kind that the ": {},
 	} {
 		r := newRig(t)
