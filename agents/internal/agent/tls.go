@@ -16,7 +16,8 @@ import (
 func tlsConfig(values map[string]string) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if values[agentspec.SSLInsecure] != "" {
-		config.InsecureSkipVerify, config.CipherSuites = true, suitesOfOldBMCs()
+		config.InsecureSkipVerify = true //nolint:gosec // the entry asks for it
+		config.CipherSuites = suitesOfOldBMCs()
 	}
 	if values[agentspec.CACert] == "" {
 		return config, nil
@@ -30,9 +31,9 @@ func tlsConfig(values map[string]string) (*tls.Config, error) {
 		config.RootCAs.AddCert(certificate)
 	}
 	if values[agentspec.IP] != "" {
-		// Go's own check would refuse a pinned certificate, so verify takes its place.
 		v := verifier{pinned: certificates, roots: config.RootCAs, addresses: agentspec.Addresses(values, "443")}
-		config.InsecureSkipVerify, config.VerifyConnection = true, v.verify
+		config.InsecureSkipVerify = true //nolint:gosec // Go's own check would refuse a pinned certificate, so verify takes its place
+		config.VerifyConnection = v.verify
 	}
 	return config, nil
 }
