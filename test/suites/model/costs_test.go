@@ -141,15 +141,15 @@ func (d *day) allowLostPath(name string, m *machine, driver string, from, until 
 	}})
 }
 
-// allowTrial lets the circuit breaker of a driver move the pods of one volume off one node.
-func (d *day) allowTrial(driver string, from, until time.Time) {
+// allowTrial lets a circuit breaker move the pods of one affected volume off one node.
+func (d *day) allowTrial(affected func(workload string) bool, from, until time.Time) {
 	trial := &cost{name: "trial", from: from, until: until}
 	trial.covers = func(i intervention) bool {
 		if len(trial.paid) > 0 {
 			first := trial.paid[0]
 			return i.machine == first.machine && i.workload != "" && volumeOf(d.templateOf(i.workload)) == volumeOf(d.templateOf(first.workload))
 		}
-		return i.kind == evicts && i.workload != "" && driverOf(i.workload) == driver
+		return i.kind == evicts && i.workload != "" && affected(i.workload)
 	}
 	d.allow(trial)
 }
@@ -292,10 +292,18 @@ func (d *day) seemsRefusedSinceAFence(i intervention) bool {
 }
 
 // machinesWithVolumesOf returns the machines on which a pod runs with a volume of a driver.
-func (w *world) machinesWithVolumesOf(driver string) (machines []*machine) {
+func (w *world) machinesWithVolumesOf(driver string) []*machine {
+	return w.machinesThatRun(usesDriver(driver))
+}
+
+func usesDriver(driver string) func(workload string) bool {
+	return func(workload string) bool { return driverOf(workload) == driver }
+}
+
+func (w *world) machinesThatRun(matches func(workload string) bool) (machines []*machine) {
 	for _, m := range w.machines {
 		for name := range m.runs {
-			if driverOf(name) == driver {
+			if matches(name) {
 				machines = append(machines, m)
 				break
 			}

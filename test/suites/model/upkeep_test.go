@@ -178,7 +178,7 @@ func (i interruption) allowCosts(d *day, driver string) {
 	}
 
 	if len(machines) > 1 {
-		d.allowTrial(driver, now.Add(min(timer+trialAfter, i.stallsFor+earlyTrialAfter)), now.Add(slices.Max(ends)))
+		d.allowTrial(usesDriver(driver), now.Add(min(timer+trialAfter, i.stallsFor+earlyTrialAfter)), now.Add(slices.Max(ends)))
 	}
 }
 
@@ -194,7 +194,6 @@ func (w *world) pauseDrivers(paused bool) {
 }
 
 // drawClassOutage lets archiveClass return errors on some nodes or on all, as while one pool of an array is offline.
-// The pods of that class may leave those nodes. All other pods must stay.
 func drawClassOutage(e eventDraw) ordinaryEvent {
 	order := e.order()
 	count := oneOf(e.history, 1, 2, 2, mostMachines)
@@ -208,13 +207,8 @@ func drawClassOutage(e eventDraw) ordinaryEvent {
 			for _, m := range machines {
 				d.logf("%s loses the class %s for %v", m.name, archiveClass, lasts)
 				m.lostClass = archiveClass
-				d.allow(&cost{
-					name: "lostClass", machine: m, from: time.Now().Add(errorsCostAfter), until: time.Now().Add(lasts),
-					covers: func(i intervention) bool {
-						return i.machine == m && i.workload != "" && d.classOf(i.workload) == archiveClass
-					},
-				})
 			}
+			d.allowClassOutage(machines, lasts)
 		})
 		d.run(lasts)
 
@@ -222,6 +216,25 @@ func drawClassOutage(e eventDraw) ordinaryEvent {
 			for _, m := range machines {
 				m.lostClass = ""
 			}
+		})
+	}
+}
+
+// allowClassOutage lets the pods of archiveClass leave the machines that have lost it. If all machines have, and several
+// use it, no move can help, so only one trial is allowed.
+func (d *day) allowClassOutage(machines []*machine, lasts time.Duration) {
+	now := time.Now()
+	inClass := func(workload string) bool { return workload != "" && d.classOf(workload) == archiveClass }
+
+	if len(machines) == len(d.machines) && len(d.machinesThatRun(inClass)) > 1 {
+		d.allowTrial(inClass, now.Add(earlyTrialAfter), now.Add(lasts))
+		return
+	}
+
+	for _, m := range machines {
+		d.allow(&cost{
+			name: "lostClass", machine: m, from: now.Add(errorsCostAfter), until: now.Add(lasts),
+			covers: func(i intervention) bool { return i.machine == m && inClass(i.workload) },
 		})
 	}
 }
