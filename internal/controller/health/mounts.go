@@ -3,21 +3,17 @@ package health
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -69,6 +65,7 @@ func (m *Monitor) checkMounts(ctx context.Context) error {
 	}
 
 	var errs []error
+	reads := mountReads{}
 	for _, pv := range pvs {
 		handle := boundHandle(m.cfg.Drivers, pv)
 		failed := slices.Concat(volume.ListedNodes(pv, AnnotationFailedNodes), volume.ListedNodes(pv, volume.AnnotationUnmountableOn), suspects[handle])
@@ -78,7 +75,7 @@ func (m *Monitor) checkMounts(ctx context.Context) error {
 			continue
 		}
 
-		stillFailed, err := m.checkMountsOf(ctx, pv, sets.New(failed...), unproven[handle], others)
+		stillFailed, err := m.checkMountsOf(ctx, reads, pv, sets.New(failed...), unproven[handle], others)
 		errs = append(errs, err, m.writeNodes(ctx, pv, AnnotationFailedNodes, stillFailed.Insert(fenced[handle]...)))
 	}
 	return errors.Join(errs...)
@@ -111,7 +108,7 @@ func hasLeftAfterFailing(s Status) bool {
 // checkMountsOf checks the mounts of a volume, and returns the nodes on which it now counts as failed. It looks at three
 // kinds of node: those on which it has failed before, those that unprovenNodes returns, and others on which a pod waits.
 // It maintains volume.AnnotationUnmountableOn and volume.AnnotationMountFailedOn.
-func (m *Monitor) checkMountsOf(ctx context.Context, pv *v1.PersistentVolume, failed sets.Set[string], unproven, others []string) (sets.Set[string], error) {
+func (m *Monitor) checkMountsOf(ctx context.Context, reads mountReads, pv *v1.PersistentVolume, failed sets.Set[string], unproven, others []string) (sets.Set[string], error) {
 	var errs []error
 	before := volume.ListedNodes(pv, volume.AnnotationUnmountableOn)
 	unmountable := sets.New[string]()
@@ -119,7 +116,7 @@ func (m *Monitor) checkMountsOf(ctx context.Context, pv *v1.PersistentVolume, fa
 	afterFailover := failed.Clone().Insert(unproven...)
 
 	for node := range afterFailover.Clone().Insert(others...) {
-		done, fails, err := m.checkMountsOnNode(ctx, pv, volume.Key{Handle: handleOf(m.cfg.Drivers, pv), Node: node})
+		done, fails, err := m.checkMountsOnNode(ctx, reads, pv, volume.Key{Handle: handleOf(m.cfg.Drivers, pv), Node: node})
 		errs = append(errs, err)
 		if fails {
 			tried.Insert(node)
@@ -171,7 +168,7 @@ func (m *Monitor) nodesTried(pv *v1.PersistentVolume) sets.Set[string] {
 
 // checkMountsOnNode checks the pods that use a volume on a node. done is true if the
 // node is gone, or the volume is mounted and healthy there again. fails is true if a mount counts as failing.
-func (m *Monitor) checkMountsOnNode(ctx context.Context, pv *v1.PersistentVolume, key volume.Key) (done, fails bool, err error) {
+func (m *Monitor) checkMountsOnNode(ctx context.Context, reads mountReads, pv *v1.PersistentVolume, key volume.Key) (done, fails bool, err error) {
 	if _, err := m.listers.nodes.Get(key.Node); apierrors.IsNotFound(err) {
 		return true, false, nil
 	}
@@ -194,7 +191,7 @@ func (m *Monitor) checkMountsOnNode(ctx context.Context, pv *v1.PersistentVolume
 		}
 
 		w := mountWait{pod: types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}, uid: pod.UID, pv: pv.Name, key: key}
-		readings, err := m.readMount(ctx, w)
+		readings, err := m.readMountOnce(ctx, reads, pod, w)
 		if err != nil {
 			errs = append(errs, err)
 			continue
@@ -214,43 +211,6 @@ func (m *Monitor) checkMountsOnNode(ctx context.Context, pv *v1.PersistentVolume
 // pulls images only after that.
 func volumesMounted(pod *v1.Pod) bool {
 	return pod.Status.Phase == v1.PodRunning || kube.ConditionOf(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
-}
-
-// readMount reads from the API server whether the volume is mounted for the pod, or has failed to mount
-// for long enough. Otherwise it returns nil.
-func (m *Monitor) readMount(ctx context.Context, w mountWait) ([]volume.Reading, error) {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	pod, err := m.cfg.Client.CoreV1().Pods(w.pod.Namespace).Get(ctx, w.pod.Name, metav1.GetOptions{})
-	switch {
-	case apierrors.IsNotFound(err):
-		return nil, nil
-	case err != nil:
-		return nil, fmt.Errorf("reading pod %s: %w", w.pod, err)
-	case hasEnded(w.uid, pod), pod.DeletionTimestamp != nil:
-		return nil, nil
-	}
-
-	reading := volume.Reading{Key: w.key, Source: volume.SourceMount, Started: m.cfg.Clock.Now()}
-	if !move.WaitsForMounts(pod) {
-		return []volume.Reading{reading}, nil
-	}
-
-	events, err := m.cfg.Client.CoreV1().Events(w.pod.Namespace).List(ctx, metav1.ListOptions{
-		FieldSelector: fields.OneTermEqualSelector("involvedObject.uid", string(w.uid)).String(),
-	})
-	if err != nil {
-		return nil, fmt.Errorf("listing the events of pod %s: %w", w.pod, err)
-	}
-
-	message, errs := lastingMountError(events.Items, w, m.attachFails(w), m.cfg.ConfirmAfter)
-	if message == "" {
-		return nil, nil
-	}
-
-	reading.Mount = errs
-	reading.Conditions = []volume.Condition{{Kind: volume.Inaccessible, Reason: reasonMountFails, Message: text.Truncate(message, text.MaxMessage)}}
-	return []volume.Reading{reading}, nil
 }
 
 // attachFails reports whether the volume's attachment to the pod's node has an error. Once the volume is attached, the

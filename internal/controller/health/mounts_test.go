@@ -8,7 +8,9 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -241,4 +243,48 @@ func TestAttachCountsAsAFailingMountOnlyWhileTheDriverRefusesIt(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestVolumesOfAPodShareOneReadOfItsEvents(t *testing.T) {
+	pod := waitingPod("p", "pv")
+	objects := returnedToFailedNode(failedMount(pod, "a", mountError, 0, time.Second))
+	objects[2] = pod
+	for _, name := range []string{"logs", "wal", "temp"} {
+		claim := &v1.PersistentVolumeClaimVolumeSource{ClaimName: "claim-" + name}
+		pod.Spec.Volumes = append(pod.Spec.Volumes, v1.Volume{Name: name, VolumeSource: v1.VolumeSource{PersistentVolumeClaim: claim}})
+		objects = append(objects, newPV(name, volume.Handle("vol-"+name)), newClaim(name), newVA(name, "n1"))
+	}
+
+	run(t, nil, objects, func(r *fixture) {
+		r.waitIntervals(4)
+		before := r.client.Served("list", "events")
+
+		r.must(r.monitor.checkMounts(r.ctx))
+		if lists := r.client.Served("list", "events") - before; lists != 1 {
+			t.Errorf("one round has listed the events %d times, want once", lists)
+		}
+	})
+}
+
+func TestPodThatGetsItsVolumesDuringARoundIsReadAgain(t *testing.T) {
+	pod := waitingPod("p", "pv")
+	run(t, nil, returnedToFailedNode(failedMount(pod, "a", mountError, 0, 2*time.Minute)), func(r *fixture) {
+		reads := mountReads{}
+		fails := func() bool {
+			w := mountWait{pod: types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}, uid: pod.UID, pv: "pv"}
+			readings, err := r.monitor.readMountOnce(r.ctx, reads, fakeapi.Get[v1.Pod](r.client, pod.Namespace, pod.Name), w)
+			r.must(err)
+			return isFailing(readings)
+		}
+		if !fails() {
+			t.Fatal("the mount does not count as failing")
+		}
+
+		mounted := waitingPod("p", "pv")
+		mounted.Status.Conditions[0].Status = v1.ConditionTrue
+		r.setPod(mounted)
+		if fails() {
+			t.Error("the mount still counts as failing")
+		}
+	})
 }
