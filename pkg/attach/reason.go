@@ -59,7 +59,7 @@ func (c *Controller) reasonShownBy(node *v1.Node, s step, nodeID string) csi.Con
 	}
 
 	// We take a fenced volume out of volumesInUse ourselves, while its mount is still there.
-	isFenced := s.fenced || hold.Of(node, c.cfg.DriverName).BlocksPublish()
+	isFenced := s.fenced || hold.BlocksPublish(node, c.cfg.DriverName)
 	if !isFenced && !kube.VolumeInUse(node, volume.UniqueName(c.cfg.DriverName, s.key.Handle)) {
 		return reasonUnmounted
 	}

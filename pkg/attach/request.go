@@ -42,7 +42,7 @@ func deletedNode(name string) *v1.Node { return &v1.Node{ObjectMeta: metav1.Obje
 // mayHaveFencedMounts reports whether a publish to a node could revive an old mount, or give a volume the LUN under one.
 func (c *Controller) mayHaveFencedMounts(node *v1.Node) bool {
 	awaitsHold := c.cfg.AwaitsHold != nil && c.cfg.AwaitsHold(node)
-	return awaitsHold || hold.Of(node, c.cfg.DriverName).BlocksPublish()
+	return awaitsHold || hold.BlocksPublish(node, c.cfg.DriverName)
 }
 
 // nodeID is the ID that the driver's node plugin gave the node.

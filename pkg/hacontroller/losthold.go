@@ -37,7 +37,7 @@ func (hac *HAController) LoadHolds(ctx context.Context) {
 // AwaitsHold reports whether a Node may have fenced mounts, and has yet to get the hold of its deleted predecessor.
 // No volume may be published to it.
 func (hac *HAController) AwaitsHold(node *v1.Node) bool {
-	return hac.configErr == nil && hold.Of(hac.holds.LostHoldOf(node), hac.drivers.Name()).BlocksPublish()
+	return hac.configErr == nil && hold.BlocksPublish(hac.holds.LostHoldOf(node), hac.drivers.Name())
 }
 
 // enqueueLostHolds queues the Nodes that have registered again while no leader saw it.

@@ -67,6 +67,18 @@ func BenchmarkGrowth(b *testing.B) {
 		})
 	}
 
+	growth.Compare(b, "the attacher reads it for each volume", 110, func(pods int) func() {
+		full := newFullNode(b, pods)
+		return func() {
+			full.node.Name += "x" // so that each run parses the record
+			for range full.volumes {
+				if !BlocksPublish(full.node, driver) {
+					b.Fatal("the node may get a volume")
+				}
+			}
+		}
+	})
+
 	growth.Compare(b, "all volumes are added", 110, func(pods int) func() {
 		full := newFullNode(b, pods)
 		return func() {

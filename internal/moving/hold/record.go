@@ -1,5 +1,6 @@
 // Package hold has the rules of the hold, which keeps new pods off a node on which a driver's volumes have failed. A hold
-// is a NoSchedule taint, and an annotation of the same key whose record lists the volumes. Everything here is pure.
+// is a NoSchedule taint, and an annotation of the same key whose record lists the volumes. Each result depends only
+// on the arguments.
 //
 // Of reads the hold of a Node. Before a pod leaves, Extend adds its volumes, and marks those that are taken by force as
 // fenced. Decide later finds the volumes that may be released, and Reduce removes them. A fenced volume stays until the
@@ -143,7 +144,3 @@ func (h Hold) Covers(pvs []string, fenced bool) bool {
 	}
 	return !slices.ContainsFunc(pvs, func(pv string) bool { return !h.Lists(pv) })
 }
-
-// BlocksPublish reports whether the node may have a fenced mount. A publish of that volume could revive the mount, and
-// any other volume could get its LUN.
-func (h Hold) BlocksPublish() bool { return h.Err != nil || len(h.fenced) > 0 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
@@ -163,13 +162,8 @@ func (t *Tracker) isCutOff(pod *v1.Pod) bool {
 		return false
 	}
 
-	fenced := sets.New[string]()
-	for _, held := range hold.Of(node, t.cfg.Drivers.Name()).Fenced() {
-		fenced.Insert(t.cfg.Drivers.DriverOf(held.Handle))
-	}
-
 	return slices.ContainsFunc(t.reader.VolumesOf(pod), func(pv *v1.PersistentVolume) bool {
-		return t.isOurs(pv) && fenced.Has(kube.CSISource(pv).Driver)
+		return t.isOurs(pv) && hold.HasFencedVolumeOf(node, t.cfg.Drivers, kube.CSISource(pv).Driver)
 	})
 }
 
