@@ -89,7 +89,10 @@ func (p *Phase) print(w io.Writer) {
 	for _, r := range p.Rows {
 		_, _ = fmt.Fprintf(w, "  %-38s %5d %7.3f s %7.3f s %7.3f s\n", r.What, r.N, r.P50, r.P99, r.Max)
 	}
-	if len(p.ScriptRequests) > 0 {
+	if len(p.Scripted) > 0 {
+		ours := statsOf(pick(p.Failovers, acceptedToAttached))
+		script := statsOf(pick(p.Scripted, acceptedToAttached))
+		_, _ = fmt.Fprintf(w, "\n  the last attach, times the script's: %.2f\n", ours.Max/script.Max)
 		printRequests(w, p.Requests, p.ScriptRequests)
 	}
 }

@@ -19,6 +19,7 @@ type options struct {
 	out           string
 	nodeVolumes   string
 	nodePods      int
+	unlimited     bool
 	monitoredRuns int
 }
 
@@ -42,7 +43,10 @@ func (o options) phases() (phases []phase, err error) {
 		if err != nil || volumes < 1 {
 			return nil, fmt.Errorf("--node-volumes=%s: %q is no number of volumes", o.nodeVolumes, field)
 		}
-		phases = append(phases, nodeVolumesPhase(volumes, o.nodePods, noLimits), nodeVolumesPhase(volumes, o.nodePods, defaultLimits))
+		if o.unlimited {
+			phases = append(phases, nodeVolumesPhase(volumes, o.nodePods, noLimits))
+		}
+		phases = append(phases, nodeVolumesPhase(volumes, o.nodePods, defaultLimits))
 	}
 	if len(phases) == 0 {
 		return nil, errors.New("give --monitored-runs or --node-volumes")
