@@ -14,7 +14,7 @@ type ratios struct{ attach, detach float64 }
 
 var bars = map[string]ratios{
 	shipped.name: {25, 25},
-	tuned.name:   {1, 1},
+	tuned.name:   {1.5, 1.5},
 }
 
 // workload is a side's number of runs and of volumes per run.

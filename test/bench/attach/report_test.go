@@ -25,8 +25,8 @@ func TestJudge(t *testing.T) {
 		missed         string
 	}{
 		{"all met", 150, 190, 500, ""},
-		{"slow attach", 99, 190, 500, "attaches/s"},
-		{"slow detach", 150, 99, 500, "detaches/s"},
+		{"slow attach", 149, 190, 500, "attaches/s"},
+		{"slow detach", 150, 149, 500, "detaches/s"},
 		{"a call too many", 150, 190, 501, "ControllerPublishVolume"},
 		{"a call too few", 150, 190, 499, "ControllerPublishVolume"},
 	} {

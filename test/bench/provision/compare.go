@@ -140,7 +140,7 @@ var bars = map[string]struct {
 		{createdPerSecond, "PVs/s", report.AtLeast, 0.95}, {boundPerSecond, "bound/s", report.AtLeast, 0.95}, {gonePerSecond, "deleted/s", report.AtLeast, 0.95},
 	}},
 	"TUNED": {theirs, []ratio{
-		{createdPerSecond, "PVs/s", report.AtLeast, 1}, {boundPerSecond, "bound/s", report.AtLeast, 1}, {gonePerSecond, "deleted/s", report.AtLeast, 1},
+		{createdPerSecond, "PVs/s", report.AtLeast, 1}, {boundPerSecond, "bound/s", report.AtLeast, 1}, {gonePerSecond, "deleted/s", report.AtLeast, 1.3},
 		{provisionCPU, "CPU seconds of all to provision", report.AtMost, 1}, {deleteCPU, "CPU seconds of all to delete", report.AtMost, 1},
 	}},
 }

@@ -42,7 +42,7 @@ func runOf(s side, made, bound, deleted float64) *Run {
 }
 
 func TestJudge(t *testing.T) {
-	met := [3]float64{100, 110, 100}
+	met := [3]float64{100, 110, 130}
 	for _, tc := range []struct {
 		name, phase string
 		rates       [3]float64
@@ -50,8 +50,9 @@ func TestJudge(t *testing.T) {
 		missed      string
 	}{
 		{"tuned", "TUNED", met, nil, ""},
-		{"slow to make", "TUNED", [3]float64{99, 110, 100}, nil, "PVs/s"},
-		{"slow to bind", "TUNED", [3]float64{100, 99, 100}, nil, "bound/s"},
+		{"slow to make", "TUNED", [3]float64{99, 110, 130}, nil, "PVs/s"},
+		{"slow to bind", "TUNED", [3]float64{100, 99, 130}, nil, "bound/s"},
+		{"slow to delete when tuned", "TUNED", [3]float64{100, 110, 129}, nil, "deleted/s"},
 		{"slow to delete", "DEFAULT", [3]float64{10, 10, 9}, nil, "deleted/s"},
 		{"a call too many for one", "TUNED", met, func(r *Run) { r.Creates = csidriver.Calls{Total: 501, Least: 1, Most: 2} }, "CreateVolume"},
 		{"none for one, two for another", "TUNED", met, func(r *Run) { r.Deletes = csidriver.Calls{Total: 500, Least: 0, Most: 2} }, "DeleteVolume calls of each volume"},
