@@ -23,10 +23,10 @@ bench-cnpg: kubelet $(REAL_RIG) $(CNPG_RIG)
 ##
 ## On virtual nodes. All need Linux, root and /dev/fuse.
 
-##   failover        A lost path that only the node monitor notices, and a dead node with 1,000 volumes.
-##                   Under 2 h. ARGS=--monitored-runs=10 or ARGS=--node-volumes=1000 measures one of them.
+##   failover        A lost path that only the node monitor notices, and a dead node with 100 and 1,000 volumes.
+##                   Under 2 h. ARGS=--monitored-runs=10 or ARGS=--node-volumes=100 measures a part.
 bench-failover: $(RIG) $(BIN)/benchfailover
-	@$(BIN)/benchfailover --out bench-out/failover $(or $(ARGS),--monitored-runs=10 --node-volumes=1000)
+	@$(BIN)/benchfailover --out bench-out/failover $(or $(ARGS),--monitored-runs=10 --node-volumes=100,1000)
 
 ##   rack            A lost rack against one node, and a full node against a script. 30 min.
 ##                   CASES='rack|full' TESTFLAGS=-pairs=1.
