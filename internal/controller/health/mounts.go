@@ -158,7 +158,7 @@ func (m *Monitor) nodesTried(pv *v1.PersistentVolume) sets.Set[string] {
 
 	isHeld := func(name string) bool {
 		node, _ := m.listers.nodes.Get(name) // nil if it is missing
-		return hold.Of(node, m.cfg.Drivers.Name()).Lists(pv.Name)
+		return hold.ListsPV(node, m.cfg.Drivers.Name(), pv.Name)
 	}
 	if len(pods) == 0 || slices.ContainsFunc(pods, move.WaitsForMounts) || slices.ContainsFunc(tried, isHeld) {
 		return sets.New(tried...)

@@ -75,7 +75,7 @@ func (m *Monitor) mayHaveVolume(key volume.Key) bool {
 	}
 
 	node, _ := m.listers.nodes.Get(key.Node) // nil if it is missing
-	isHeld := slices.ContainsFunc(hold.Of(node, m.cfg.Drivers.Name()).Record.Volumes, func(v volume.HeldVolume) bool { return v.Handle == key.Handle })
+	isHeld := hold.ListsHandle(node, m.cfg.Drivers.Name(), key.Handle)
 	return isHeld || slices.ContainsFunc(m.podsUsing(key.Handle), func(pod *v1.Pod) bool { return pod.Spec.NodeName == key.Node })
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/lru"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -12,43 +13,57 @@ import (
 // The questions in this file are asked for each volume or pod of a node. Its record lists all of those volumes, so
 // parsing it each time would cost the square of their number.
 
-// fencedVolumes is what one text of a hold's record says about fences.
-type fencedVolumes struct {
-	record     string
+// parsedRecord is what one text of a hold's record says.
+type parsedRecord struct {
+	text       string
 	unreadable bool
-	volumes    []volume.HeldVolume
+	fenced     []volume.HeldVolume
+	pvs        sets.Set[string]
+	handles    sets.Set[volume.Handle]
 }
 
-// recentRecords has the fencedVolumes that were last read, by the name of the node.
+// recentRecords has the parsedRecord that was last read, by the name of the node.
 var recentRecords = lru.New(64)
 
-func fencedVolumesOf(node *v1.Node, driver string) fencedVolumes {
+func recordOf(node *v1.Node, driver string) parsedRecord {
 	if !IsRecorded(node, driver) {
-		return fencedVolumes{}
+		return parsedRecord{}
 	}
 
 	// An earlier record could lack a volume that has been fenced since.
-	record := node.Annotations[volume.HoldKey(driver)]
+	text := node.Annotations[volume.HoldKey(driver)]
 	cached, _ := recentRecords.Get(node.Name)
-	if last, ok := cached.(fencedVolumes); ok && last.record == record {
+	if last, ok := cached.(parsedRecord); ok && last.text == text {
 		return last
 	}
 
 	h := Of(node, driver)
-	fenced := fencedVolumes{record: record, unreadable: h.Err != nil, volumes: h.Fenced()}
-	recentRecords.Add(node.Name, fenced)
-	return fenced
+	record := parsedRecord{text: text, unreadable: h.Err != nil, fenced: h.Fenced(), pvs: sets.KeySet(h.listed), handles: sets.New[volume.Handle]()}
+	for _, v := range h.Record.Volumes {
+		record.handles.Insert(v.Handle)
+	}
+
+	recentRecords.Add(node.Name, record)
+	return record
+}
+
+// ListsPV reports whether a node, which may be nil, is held for a PersistentVolume.
+func ListsPV(node *v1.Node, driver, pv string) bool { return recordOf(node, driver).pvs.Has(pv) }
+
+// ListsHandle reports whether a node, which may be nil, is held for a volume.
+func ListsHandle(node *v1.Node, driver string, handle volume.Handle) bool {
+	return recordOf(node, driver).handles.Has(handle)
 }
 
 // BlocksPublish reports whether a node, which may be nil, may have a fenced mount. A publish of that volume could revive
 // the mount, and any other volume could get its LUN.
 func BlocksPublish(node *v1.Node, driver string) bool {
-	fenced := fencedVolumesOf(node, driver)
-	return fenced.unreadable || len(fenced.volumes) > 0
+	record := recordOf(node, driver)
+	return record.unreadable || len(record.fenced) > 0
 }
 
 // HasFencedVolumeOf reports whether the hold of drivers on a node marks a volume of one CSI driver as fenced.
 func HasFencedVolumeOf(node *v1.Node, drivers volume.Drivers, driver string) bool {
 	isOfDriver := func(v volume.HeldVolume) bool { return drivers.DriverOf(v.Handle) == driver }
-	return slices.ContainsFunc(fencedVolumesOf(node, drivers.Name()).volumes, isOfDriver)
+	return slices.ContainsFunc(recordOf(node, drivers.Name()).fenced, isOfDriver)
 }

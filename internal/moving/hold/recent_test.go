@@ -14,3 +14,13 @@ func TestBlocksPublishFollowsEachChangeOfTheRecord(t *testing.T) {
 		}
 	}
 }
+
+func TestHoldListsOnlyItsOwnVolumes(t *testing.T) {
+	node := aNode(true, recorded(evictedRecord))
+	if !ListsPV(node, driver, "a") || !ListsHandle(node, driver, "h-a") {
+		t.Error("the held volume is not listed")
+	}
+	if ListsPV(node, driver, "b") || ListsHandle(node, driver, "h-b") || ListsPV(node, "other.example.com", "a") || ListsPV(nil, driver, "a") {
+		t.Error("a volume is listed that is not held")
+	}
+}
