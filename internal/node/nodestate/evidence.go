@@ -149,7 +149,7 @@ func (l *Leases) NoteReadsOff(name string, renewTime time.Time, off bool) {
 	defer l.mu.Unlock()
 	if seen, known := l.seen[name]; known && seen.renewTime.Equal(renewTime) {
 		seen.readsOff = off
-		l.seen[name] = seen
+		l.record(name, seen)
 	}
 }
 

@@ -75,6 +75,8 @@ type Leases struct {
 	seen map[string]observation
 	// sorted has the keys of seen, or is nil once they have changed.
 	sorted []string
+	// allInTimeUntil is no later than inTimeUntil of any observation. It spares most checks a scan of all nodes.
+	allInTimeUntil time.Time
 
 	// ports has the results of the probes of each kubelet's port, by the node's name.
 	ports map[string]port
@@ -139,6 +141,14 @@ type observation struct {
 	reconnection reconnection
 }
 
+// inTimeUntil returns when the node stops counting as one that renews in time, or zero if it is not known to be one.
+func (s observation) inTimeUntil() time.Time {
+	if !s.renewed || s.readsOff {
+		return time.Time{}
+	}
+	return s.at.Add(s.lateAfter)
+}
+
 // NewLeases knows no node yet. Its owner calls Sync for each change of a Lease and TrackShutdown for each of a Node,
 // calls FindOverdue periodically, and runs ProbeAPIServer and ProbePorts.
 func NewLeases(cfg Config) *Leases {
@@ -177,7 +187,7 @@ func (l *Leases) sync(node string, now time.Time) (renewed bool) {
 	if err != nil && known { // a deleted Lease goes on ageing, so that the limits come to count its node
 		seen.renewTime = time.Time{}
 		seen.renewed = false
-		l.seen[node] = seen
+		l.record(node, seen)
 	}
 	if err != nil || lease.Spec.RenewTime == nil {
 		return false
@@ -208,8 +218,16 @@ func (l *Leases) sync(node string, now time.Time) (renewed bool) {
 		seen.grace = time.Duration(*seconds) * time.Second * 11 / 20
 		seen.lateAfter = time.Duration(*seconds) * time.Second * 3 / 10
 	}
-	l.seen[node] = seen
+	l.record(node, seen)
 	return renewed
+}
+
+// record is the only writer of an observation, so that allInTimeUntil holds for each.
+func (l *Leases) record(node string, seen observation) {
+	l.seen[node] = seen
+	if until := seen.inTimeUntil(); until.Before(l.allInTimeUntil) {
+		l.allInTimeUntil = until
+	}
 }
 
 func (l *Leases) lastSeen(node string) (seen observation, known bool) {
@@ -240,12 +258,27 @@ func (l *Leases) overdueAfter(seen observation) time.Duration { return max(l.cfg
 
 // isAtRest reports whether all nodes are seen to renew their Leases in time, and none shuts down or reads off.
 func (l *Leases) isAtRest(now time.Time) bool {
+	return len(l.shutdowns) == 0 && l.areAllInTime(now)
+}
+
+func (l *Leases) areAllInTime(now time.Time) bool {
+	if now.Before(l.allInTimeUntil) {
+		return true
+	}
+
+	var earliest time.Time
 	for _, seen := range l.seen {
-		if !seen.renewed || seen.isLate(now) || seen.readsOff {
+		until := seen.inTimeUntil()
+		if !now.Before(until) {
 			return false
 		}
+		if earliest.IsZero() || until.Before(earliest) {
+			earliest = until
+		}
 	}
-	return len(l.shutdowns) == 0
+
+	l.allInTimeUntil = earliest
+	return true
 }
 
 // FindOverdue updates Overdue and Evidence, and reports whether either has changed.
@@ -311,7 +344,7 @@ func (l *Leases) SeemsDown(node *v1.Node, now time.Time) bool {
 		return false
 	case failed && !f.early: // it has failed by its Ready condition, and so recovers by that condition alone
 		seen.reportedAgain = seen.renewTime.Equal(f.renewTime)
-		l.seen[node.Name] = seen
+		l.record(node.Name, seen)
 		return false
 	case failed && earlyEvidence == noEvidence:
 		// The node had failed early, and the evidence for that is gone.
@@ -380,8 +413,12 @@ func (l *Leases) NotRenewing() (nodes []string) {
 	defer l.mu.Unlock()
 
 	now := l.cfg.Clock.Now()
+	if l.areAllInTime(now) {
+		return nil
+	}
+
 	for name, seen := range l.seen {
-		if !seen.renewed || seen.isLate(now) || seen.readsOff {
+		if !now.Before(seen.inTimeUntil()) {
 			nodes = append(nodes, name)
 		}
 	}

@@ -79,6 +79,45 @@ func TestLeases(t *testing.T) {
 	}
 }
 
+func TestRestEndsWithTheFirstNodeThatIsNotInTime(t *testing.T) {
+	renewedAt := t0.Add(10 * time.Second)
+	for name, change := range map[string]func(watched) error{
+		"its Lease becomes late": func(w watched) error {
+			w.clock.Step(testGrace)
+			return nil
+		},
+		"its machine reads off": func(w watched) error {
+			w.NoteReadsOff("n1", renewedAt, true)
+			return nil
+		},
+		"its Lease is deleted": func(w watched) error { return w.store.Delete(leaseAt(renewedAt)) },
+		"its Lease becomes shorter": func(w watched) error {
+			lease := leaseAt(renewedAt)
+			lease.Spec.LeaseDurationSeconds = new(int32(10))
+			w.clock.Step(3 * time.Second)
+			return w.store.Update(lease)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWatched(t)
+			w.observe(t0, t0)
+			w.clock.SetTime(renewedAt)
+			w.observe(renewedAt, renewedAt)
+			if nodes := w.NotRenewing(); len(nodes) > 0 {
+				t.Fatalf("%v do not renew at rest", nodes)
+			}
+
+			if err := change(w); err != nil {
+				t.Fatal(err)
+			}
+			w.Sync("n1", w.clock.Now())
+			if len(w.NotRenewing()) != 1 {
+				t.Error("the node still counts as renewing in time")
+			}
+		})
+	}
+}
+
 func TestSyncIfAlive(t *testing.T) {
 	for name, c := range map[string]struct {
 		sightings    int

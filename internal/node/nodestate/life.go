@@ -48,7 +48,7 @@ func (l *Leases) reconnectDeadline(name string, state State, now time.Time) time
 	}
 
 	seen.unknownAt = cmp.Or(seen.unknownAt, now)
-	l.seen[name] = seen
+	l.record(name, seen)
 
 	// Reconnecting kubelets open no circuit breaker, which would give the last of them time to follow the others.
 	afterOthers := l.reconnectedAt.Add(min(returnWithin, l.cfg.ReconnectTimeout))

@@ -24,7 +24,7 @@ func (l *Leases) awaitsOthers(name string, now time.Time) bool {
 	}
 
 	seen.waitingSince = cmp.Or(seen.waitingSince, now)
-	l.seen[name] = seen
+	l.record(name, seen)
 	return now.Sub(seen.waitingSince) < othersWait
 }
 

@@ -212,7 +212,7 @@ func (l *Leases) recordProbes(began time.Time, names []string, results []probeRe
 			seen.wasSilent = seen.wasSilent || p.silentTime() > 0
 			seen.life = seen.life.after(result, began)
 		}
-		l.seen[name] = seen
+		l.record(name, seen)
 		l.ports[name] = p
 	}
 }

@@ -19,7 +19,7 @@ func TestFilteredNodeIsProbedAgainWithBackoff(t *testing.T) {
 		{time.Hour, 10 * time.Minute, true},
 	} {
 		l, probedAt := NewLeases(Config{}), now.Add(-c.probedAgo)
-		l.seen["n"] = observation{at: now, renewed: true, lateAfter: time.Minute}
+		l.record("n", observation{at: now, renewed: true, lateAfter: time.Minute})
 		l.ports["n"] = port{probedAt: probedAt, missedSince: probedAt.Add(-c.missedFor)}
 		if due := len(l.findDuePorts(now)) > 0; due != c.due {
 			t.Errorf("%+v: due is %v", c, due)
@@ -40,7 +40,7 @@ func TestOneLostRefusalLeavesAPortFiltered(t *testing.T) {
 func TestProbeFromBeforeATakeoverMakesNoPortFiltered(t *testing.T) {
 	now := time.Now()
 	l := NewLeases(Config{})
-	l.seen["n"] = observation{at: now, lateAfter: time.Minute}
+	l.record("n", observation{at: now, lateAfter: time.Minute})
 
 	l.recordProbes(now.Add(-time.Second), []string{"n"}, []probeResult{portSilent})
 	if l.isFiltered("n") {
@@ -62,7 +62,7 @@ func TestMachineThatReadsOffIsNotTakenForFiltered(t *testing.T) {
 		"renewed after it, and reads on":                {time.Second, false, true},
 	} {
 		l := NewLeases(Config{})
-		l.seen["n"] = observation{at: now.Add(-tc.renewedAgo), renewed: true, lateAfter: 12 * time.Second, readsOff: tc.readsOff}
+		l.record("n", observation{at: now.Add(-tc.renewedAgo), renewed: true, lateAfter: 12 * time.Second, readsOff: tc.readsOff})
 		l.ports["n"] = port{probedAt: now, missedSince: now.Add(-20 * time.Second)}
 
 		e, _ := l.evaluatePorts(now)
@@ -72,21 +72,29 @@ func TestMachineThatReadsOffIsNotTakenForFiltered(t *testing.T) {
 	}
 }
 
-// BenchmarkSecondAtRest measures the periodic checks of one second, for 5,000 nodes that renew their Leases.
+// BenchmarkSecondAtRest measures one second of 5,000 nodes: 500 renewals of their Leases, and the periodic checks.
 func BenchmarkSecondAtRest(b *testing.B) {
-	now := time.Now()
-	for name, missedSince := range map[string]time.Time{"ports answer": {}, "ports are filtered": now.Add(-time.Hour)} {
+	for name, missedSince := range map[string]time.Time{"ports answer": {}, "ports are filtered": t0.Add(-time.Hour)} {
 		b.Run(name, func(b *testing.B) {
-			l := NewLeases(Config{})
-			for i := range 5000 {
-				node := fmt.Sprint("node-", i)
-				l.seen[node] = observation{renewTime: now, at: now, renewed: true, lateAfter: time.Minute}
-				l.ports[node] = port{probedAt: now, missedSince: missedSince}
+			l, now := NewLeases(Config{}), t0
+			nodes := make([]string, 5000)
+			for i := range nodes {
+				nodes[i] = fmt.Sprint("node-", i)
+				l.ports[nodes[i]] = port{probedAt: t0.AddDate(1, 0, 0), missedSince: missedSince}
 			}
-			for b.Loop() {
+			renew := func(nodes []string) {
+				for _, node := range nodes {
+					l.record(node, observation{renewTime: now, at: now, renewed: true, lateAfter: 12 * time.Second})
+				}
+			}
+			renew(nodes)
+
+			for i := 0; b.Loop(); i++ {
+				now = now.Add(time.Second)
+				renew(nodes[i%10*500:][:500])
 				l.findDuePorts(now)
-				l.findDuePorts(now)
-				l.FindOverdue(now)
+				l.findDuePorts(now.Add(portInterval))
+				l.FindOverdue(now.Add(portInterval))
 			}
 		})
 	}
