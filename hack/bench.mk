@@ -5,7 +5,7 @@
 ## On real kubelets. All need root, Debian or Ubuntu, /dev/fuse, loop devices and a writable /sys/fs/cgroup.
 
 ##   three-machines  10 power cuts in each case, on three machines that also run the control plane. Hours.
-##                   Needs micromamba. CASES='cluster-lease|sidecar-lease|cluster-defaults|sidecar-defaults'
+##                   CASES='cluster-lease|sidecar-lease|cluster-defaults|sidecar-defaults'
 ##                   TESTFLAGS="-runs=12 -parallel=2".
 bench-three-machines: kubelet $(REAL_RIG) $(IMAGES)/csi-provisioner.tar $(IMAGES)/csi-attacher.tar
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 6h -run 'PowerCutsOnThreeMachines/($(CASES))' ./test/suites/durability $(TESTFLAGS)

@@ -2,7 +2,7 @@
 # kubernetes.sh VERSION NEWEST [kubelet]: points bin/kubernetes at the programs of a version of Kubernetes. NEWEST,
 # the version in localcluster/go.mod, is built from source. So is NEXT_K8S.
 # Any other comes from conda-forge.
-# The kubelet is built only if it is named.
+# The kubelet and kube-proxy are built only if the kubelet is named.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 version=${1#v} newest=$2 next=${NEXT_K8S:-}
@@ -35,7 +35,9 @@ build_all() {
   for program in kube-apiserver kube-controller-manager kube-scheduler kubectl; do
     ln -sf kubernetes "bin/$folder/$program"
   done
-  [ "$1" != kubelet ] || build kubelet "the kubelet"
+  [ "$1" = kubelet ] || return 0
+  build kubelet "the kubelet"
+  build kube-proxy kube-proxy
 }
 
 if [[ ! $version =~ ^1\.[0-9]+(\.[0-9]+)?$ ]]; then

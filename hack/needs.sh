@@ -77,7 +77,4 @@ fi
 if [ "$target" = suite-versions ] && [ -z "${MICROMAMBA:-}" ]; then
   lacks+=("micromamba on the PATH, since the older versions come from conda-forge")
 fi
-if [ "$target" = bench-three-machines ] && [ -z "${MICROMAMBA:-}" ]; then
-  lacks+=("micromamba on the PATH, since kube-proxy comes from conda-forge")
-fi
 [ ${#lacks[@]} = 0 ] || (IFS=';'; echo "make $goal needs ${lacks[*]}$instead" | sed 's/;/; it needs /g')

@@ -68,7 +68,7 @@ $(IMAGES)/ha-sidecar-agents.tar: $(BIN)/ha-sidecar $(BIN)/debian-ipmi $(BIN)/mki
 $(BIN)/vcenter: agents/test/vcenter/main.go agents/go.mod
 	@cd agents && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -o ../$@ ./test/vcenter
 
-# Like kubernetes and newest-kubernetes, with the kubelet.
+# Like kubernetes and newest-kubernetes, with the kubelet and kube-proxy.
 .PHONY: kubelet newest-kubelet
 kubelet:
 	@GO=$(GO) ./hack/kubernetes.sh '$(K8S)' $(NEWEST_K8S) kubelet

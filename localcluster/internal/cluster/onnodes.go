@@ -41,7 +41,7 @@ type ControlPlane struct {
 // works once most of those nodes have booted.
 func upOnNodes(ctx context.Context, l layout, o Options, p ports, out io.Writer) error {
 	if _, err := FindProgram(proxy); err != nil {
-		return fmt.Errorf("--control-plane-nodes needs %s, which only the Kubernetes from conda-forge has: %w", proxy, err)
+		return fmt.Errorf("--control-plane-nodes needs %s, which make kubelet provides: %w", proxy, err)
 	}
 
 	n, err := createNetwork(ctx, l)

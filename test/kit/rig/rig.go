@@ -66,7 +66,7 @@ type Config struct {
 	// Real is Installed on real nodes. They are in Rig.Machines, and Rig.Nodes is empty.
 	Real bool
 	// ControlPlaneOnNodes, with Real, runs etcd, Kubernetes' components and kube-proxy on each machine, and none
-	// outside them. It needs a Kubernetes that has kube-proxy. Nothing may stop or signal the control plane as a whole.
+	// outside them. Nothing may stop or signal the control plane as a whole.
 	ControlPlaneOnNodes bool
 	// ClusterMode runs `ha-sidecar cluster` in place of the sidecar. external-attacher and external-provisioner serve
 	// Driver, the latter after StartUpstream. With TwoDrivers, SecondDriver has no attachments. Unpublishing revokes
