@@ -18,13 +18,8 @@ import (
 	"time"
 )
 
-// Both timeouts are far longer than the tests take on a busy machine.
-const (
-	// testTimeout ends a test that hangs without its guard.
-	testTimeout = 10 * time.Minute
-	// packageTimeout is for all tests that guards name in one package. Those of the model take minutes together.
-	packageTimeout = 30 * time.Minute
-)
+// testTimeout ends a test that hangs. It is far longer than any one takes on a busy machine.
+const testTimeout = 10 * time.Minute
 
 // runner removes guards and runs their tests concurrently. It leaves the working tree unchanged: the
 // compiler reads an overlay, and tests run in their own directory because some write failure files.
@@ -103,21 +98,21 @@ func inOrder[T, R any](parallel int, items []T, do func(T) R, then func(T, R)) {
 	workers.Wait()
 }
 
-// checkTestsPass runs the tests with all guards in place. Otherwise a test that fails for another reason
-// would seem to cover its guard.
+// checkTestsPass runs each test with all guards in place, and alone, as it runs later. Otherwise a test that fails for
+// another reason would seem to cover its guard.
 func (r *runner) checkTestsPass(ctx context.Context, cuts []cut) error {
-	tests := map[string][]string{}
+	var tests []testName
 	var pkgs []string
 	for _, c := range cuts {
 		if c.err != nil {
 			continue
 		}
 		for _, t := range c.tests {
-			if tests[t.pkg] == nil {
+			if !slices.Contains(pkgs, t.pkg) {
 				pkgs = append(pkgs, t.pkg)
 			}
-			if !slices.Contains(tests[t.pkg], t.name) {
-				tests[t.pkg] = append(tests[t.pkg], t.name)
+			if !slices.Contains(tests, t) {
+				tests = append(tests, t)
 			}
 		}
 	}
@@ -126,26 +121,24 @@ func (r *runner) checkTestsPass(ctx context.Context, cuts []cut) error {
 		return fmt.Errorf("compiling the tests: %w", err)
 	}
 	var problems []error
-	inOrder(r.workers, pkgs, func(pkg string) result {
-		return r.passes(ctx, pkg, tests[pkg])
-	}, func(pkg string, res result) {
+	inOrder(r.workers, tests, func(t testName) result {
+		return r.passes(ctx, t)
+	}, func(t testName, res result) {
 		if res.survived != "" {
-			problems = append(problems, fmt.Errorf("%s: %s", pkg, res.survived))
+			problems = append(problems, fmt.Errorf("%s: %s", t.pkg, res.survived))
 			r.show(res.log)
 		}
 	})
 	return errors.Join(problems...)
 }
 
-func (r *runner) passes(ctx context.Context, pkg string, tests []string) result {
-	log, err := r.test(ctx, r.temp, pkg, strings.Join(tests, "|"), "", packageTimeout)
+func (r *runner) passes(ctx context.Context, t testName) result {
+	log, err := r.test(ctx, r.temp, t, "")
 	if err != nil {
-		return result{"the tests fail although no guard is out", log}
+		return result{t.name + " fails although no guard is out", log}
 	}
-	for _, t := range tests {
-		if !ended(log, "PASS", t) {
-			return result{t + " is skipped", nil}
-		}
+	if !ended(log, "PASS", t.name) {
+		return result{t.name + " is skipped", nil}
 	}
 	return result{}
 }
@@ -169,7 +162,7 @@ func (r *runner) testWithout(ctx context.Context, c cut) result {
 				return result{"does not compile", log}
 			}
 		}
-		log, err := r.test(ctx, dir, t.pkg, t.name, c.name, testTimeout)
+		log, err := r.test(ctx, dir, t, c.name)
 		if how := survived(t.name, c.crash, log, err); how != "" {
 			return result{how, log}
 		}
@@ -260,18 +253,18 @@ func binary(dir, pkg string) string {
 	return filepath.Join(dir, "tests of "+strings.ReplaceAll(filepath.Clean(pkg), "/", "-"))
 }
 
-// test runs compiled tests without this guard, beside a copy of the package's testdata.
-func (r *runner) test(ctx context.Context, dir, pkg, names, out string, timeout time.Duration) (log []byte, err error) {
+// test runs a compiled test without this guard, beside a copy of the package's testdata.
+func (r *runner) test(ctx context.Context, dir string, t testName, out string) (log []byte, err error) {
 	scratch, err := os.MkdirTemp(dir, "run")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = os.RemoveAll(scratch) }()
-	cwd, err := r.layOut(scratch, pkg)
+	cwd, err := r.layOut(scratch, t.pkg)
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.CommandContext(ctx, binary(dir, pkg), "-test.v", "-test.count=1", "-test.timeout="+timeout.String(), "-test.run=^("+names+")$")
+	cmd := exec.CommandContext(ctx, binary(dir, t.pkg), "-test.v", "-test.count=1", "-test.timeout="+testTimeout.String(), "-test.run=^"+t.name+"$")
 	cmd.Dir, cmd.Env = cwd, append(os.Environ(), outVariable+"="+out)
 	return cmd.CombinedOutput()
 }

@@ -145,7 +145,7 @@ func TestRunNeedsTestsThatPass(t *testing.T) {
 	cuts, files := cutProduct(t, root, "red")
 	var out bytes.Buffer
 	r := runner{root: root, temp: t.TempDir(), workers: 1, out: &out, log: &out}
-	if _, err := r.run(t.Context(), cuts, files); err == nil || err.Error() != "./p: the tests fail although no guard is out" {
+	if _, err := r.run(t.Context(), cuts, files); err == nil || err.Error() != "./p: TestRed fails although no guard is out" {
 		t.Errorf("got %v, want an error that the tests fail", err)
 	}
 }
