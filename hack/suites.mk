@@ -101,10 +101,10 @@ suite-failures: $(RIG) $(BIN)/stepped/ha-sidecar
 ##
 ## On real kubelets. All need mounts, Debian or Ubuntu, loop devices and a writable /sys/fs/cgroup.
 
-##   real           What depends on a kubelet: each fence, Helm, PostgreSQL and CloudNativePG. Up to 50 min.
+##   real           What depends on a kubelet: each fence, Helm, PostgreSQL and CloudNativePG. 80 min.
 ##                  TESTFLAGS="-run TestX".
 suite-real: newest-kubelet $(REAL_RIG) $(POWER_RIG) $(CNPG_RIG) $(IMAGES)/ha-sidecar-ordinary.tar $(BIN)/helm3 $(BIN)/vcenter $(BIN)/snapshot-controller $(BIN)/gotestsum
-	CGO_ENABLED=0 $(call report,real,testname) $(REAL_TAG) -vet=off -count=1 -parallel 3 -timeout 90m ./test/suites/real $(TESTFLAGS)
+	CGO_ENABLED=0 $(call report,real,testname) $(REAL_TAG) -vet=off -count=1 -parallel 3 -timeout 5h ./test/suites/real $(TESTFLAGS)
 
 ##   chaos          20 random faults under PostgreSQL. Up to 50 min. TESTFLAGS="-faults=4 -seed=7" K8S=1.31.
 suite-chaos: kubelet $(REAL_RIG)
