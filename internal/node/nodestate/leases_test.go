@@ -2,6 +2,7 @@ package nodestate
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -115,6 +116,20 @@ func TestRestEndsWithTheFirstNodeThatIsNotInTime(t *testing.T) {
 				t.Error("the node still counts as renewing in time")
 			}
 		})
+	}
+}
+
+func TestLateNodeIsNotHiddenByOneThatRenewedAfterIt(t *testing.T) {
+	w := newWatched(t)
+	w.record("n1", observation{at: t0.Add(-5 * time.Second), renewed: true, lateAfter: 12 * time.Second})
+	w.record("n2", observation{at: t0, renewed: true, lateAfter: 12 * time.Second})
+	if nodes := w.NotRenewing(); len(nodes) > 0 {
+		t.Fatalf("%v do not renew at rest", nodes)
+	}
+
+	w.clock.Step(7 * time.Second)
+	if nodes := w.NotRenewing(); !slices.Equal(nodes, []string{"n1"}) {
+		t.Errorf("%v do not renew, want n1", nodes)
 	}
 }
 
