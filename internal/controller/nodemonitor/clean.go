@@ -37,21 +37,27 @@ func (r *reporter) checkHold(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	r.clean, r.notClean = nil, nil
-	for _, v := range record.Volumes {
-		if !v.Fenced || v.Handle == "" {
-			continue
-		}
-		why, err := r.whyNotClean(ctx, v)
-		if err != nil {
+	fenced := slices.DeleteFunc(slices.Clone(record.Volumes), func(v volume.HeldVolume) bool { return !v.Fenced || v.Handle == "" })
+	leftovers := map[volume.Handle]string{}
+	for _, v := range fenced {
+		if leftovers[v.Handle], err = r.whyNotClean(ctx, v); err != nil {
 			return err
 		}
-		if why == "" {
+	}
+	if err := r.host.addUnsentData(leftovers); err != nil {
+		return err
+	}
+
+	for _, v := range fenced {
+		if why := leftovers[v.Handle]; why == "" {
 			r.clean = append(r.clean, volume.CleanVolume{Handle: v.Handle, HeldSince: record.HeldSince(v)})
 		} else {
 			r.notClean = append(r.notClean, volume.NotCleanVolume{Handle: v.Handle, Message: why})
 		}
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	next := now.Add(holdPollInterval)

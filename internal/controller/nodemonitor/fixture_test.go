@@ -3,6 +3,7 @@ package nodemonitor
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -67,6 +68,7 @@ type fakeHost struct {
 	// once has the volumes that fail only their next check.
 	once    map[volume.Handle]bool
 	remains map[volume.Handle]bool
+	unsent  map[volume.Handle]string
 	// mounts are the IDs of the mounts, and finds how often they were listed.
 	mounts  map[volume.Handle]int
 	finds   int
@@ -113,6 +115,13 @@ func (m *fakeHost) leftover(handle volume.Handle, _ string) (string, error) {
 		return "it is mounted", m.err
 	}
 	return "", m.err
+}
+
+func (m *fakeHost) addUnsentData(leftovers map[volume.Handle]string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.Copy(leftovers, m.unsent)
+	return nil
 }
 
 func (m *fakeHost) network() (*volume.NodeNetwork, error) { return m.addresses.Load(), nil }

@@ -132,6 +132,22 @@ func (k *knownFilesystems) byVolume() map[volume.Handle][]filesystem {
 	return filesystems
 }
 
+// isOnlyOnDisks reports whether the volume is known to have been on block devices alone, and on none of Ceph's.
+func (k *knownFilesystems) isOnlyOnDisks(handle volume.Handle) (seen bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, f := range k.all {
+		if f.handle != handle {
+			continue
+		}
+		if !f.object.isBlock || mayBeOnCeph(f) {
+			return false
+		}
+		seen = true
+	}
+	return seen
+}
+
 // hasDevice reports whether a block device is known to be that of some volume.
 func (k *knownFilesystems) hasDevice(dir string) bool {
 	return k.contains(func(f *knownFilesystem) bool { return f.object.dir == dir && !f.object.gone() })

@@ -40,6 +40,7 @@ type hostInterface interface {
 	check(ctx context.Context, handle volume.Handle, targets []target, responded func()) *volume.Condition
 	staged(handle volume.Handle) bool
 	leftover(handle volume.Handle, pv string) (string, error)
+	addUnsentData(leftovers map[volume.Handle]string) error
 	checkKubeletDir() error
 	network() (*volume.NodeNetwork, error)
 }

@@ -29,6 +29,12 @@ func fence(unmountFlags int) step {
 	return steps(openWriter, cut, killWithDirtyBlock, unmount(unmountFlags), forgetVolume, at(100), restore, requireNoWriteAfterClean)
 }
 
+// forceAfterSend is fence with a forced unmount, for a block that the kernel has already handed to its socket.
+func forceAfterSend(t *trial) {
+	sendBlock := func(t *trial) { t.require(t.writer.write(send), "the application has ended") }
+	steps(openWriter, cut, sendBlock, killWithDirtyBlock, unmount(unix.MNT_DETACH|unix.MNT_FORCE), forgetVolume, at(100), restore, requireNoWriteAfterClean)(t)
+}
+
 func killWithDirtyBlock(t *trial) {
 	t.require(t.writer.write(leaveDirty), "the application has ended")
 	at(30)(t)
@@ -45,7 +51,7 @@ func requireNoWriteAfterClean(t *trial) {
 	if t.Check(errors.Join(readErr, err)); t.Err != nil {
 		return
 	}
-	if bytes.Contains(content, block(leaveDirty)) {
+	if bytes.Contains(content, block(leaveDirty)) || bytes.Contains(content, block(send)) {
 		t.require(stat.ModTime().After(t.faultAt), "the storage does not record the time of a write")
 		t.notef("the old block is written; last write at %s", seconds(stat.ModTime().Sub(t.faultAt)))
 	} else {

@@ -29,6 +29,8 @@ const (
 const (
 	commit     = 'c'
 	leaveDirty = 'd'
+	// send is leaveDirty, and then starts the writeback without waiting for it.
+	send = 's'
 )
 
 // runWriter appends a block to the file for each command, and prints the errno's name. It is a process of
@@ -45,6 +47,9 @@ func runWriter(path string) error {
 		}
 		if _, err = file.Write(block(command)); err == nil && command == commit {
 			err = unix.Fdatasync(int(file.Fd()))
+		}
+		if err == nil && command == send {
+			err = unix.SyncFileRange(int(file.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE)
 		}
 		errno, _ := errors.AsType[unix.Errno](err)
 		fmt.Println(unix.ErrnoName(errno))
