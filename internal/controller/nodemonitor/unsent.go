@@ -78,7 +78,7 @@ func (h *host) unsentData() (string, error) {
 
 			seen[namespace] = true
 			if protocol := findStuck(string(sockets)); protocol != "" {
-				return "a connection to a server of " + protocol + " has unsent data, which may be a write to the volume", nil
+				return "one of the node's " + protocol + " connections has unsent data, which may be a write to the volume", nil
 			}
 		}
 	}
@@ -99,7 +99,8 @@ func findStuck(sockets string) (protocol string) {
 		}
 
 		hasData := queued > 1 // a SYN or a FIN counts as one byte
-		if hasData && (retransmissions > 0 || timer == probeTimer) && protocolAt(port) != "" {
+		isStuck := retransmissions > 0 || timer == probeTimer
+		if hasData && isStuck && protocolAt(port) != "" {
 			return protocolAt(port)
 		}
 	}
