@@ -384,3 +384,12 @@ func TestEvictedCephClient(t *testing.T) {
 	m.mount("0:99", "ceph", "10.0.0.1:6789:/")
 	m.want("on CephFS", ReasonMountBroken)
 }
+
+func TestShareIsHeldIfTheSocketsMayNotBeRead(t *testing.T) {
+	m := newMachine(t)
+	m.lay("proc/1/net/tcp -> /proc/sys/vm/drop_caches") // not even root may read it
+
+	if why := m.unsentData(); !strings.Contains(why, "may not read the connections") {
+		t.Errorf("the leftover is %q", why)
+	}
+}

@@ -2,6 +2,7 @@ package nodemonitor
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -45,6 +46,8 @@ type knownFilesystem struct {
 	filesystem
 	handle volume.Handle
 	object sysfsObject
+	// server is the zero address unless this is a share.
+	server netip.Addr
 	needed time.Time
 	// failed is true if a probe has found an error.
 	failed bool
@@ -92,6 +95,9 @@ func (h *host) remember(found map[volume.Handle][]target, foreign []*mountinfo.I
 				k.all[key] = f
 			}
 			f.needed = now
+			if t.mount != nil {
+				f.server = serverOf(t.mount)
+			}
 			if object, ok := h.objectOf(t); ok {
 				f.object = object
 			}
@@ -146,6 +152,18 @@ func (k *knownFilesystems) isOnlyOnDisks(handle volume.Handle) (seen bool) {
 		seen = true
 	}
 	return seen
+}
+
+// serversOf returns the addresses from which the volume was mounted, also by filesystems that have ended.
+func (k *knownFilesystems) serversOf(handle volume.Handle) (servers []netip.Addr) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, f := range k.all {
+		if f.handle == handle && f.server.IsValid() {
+			servers = append(servers, f.server)
+		}
+	}
+	return servers
 }
 
 // hasDevice reports whether a block device is known to be that of some volume.

@@ -15,16 +15,20 @@ const (
 	socketsHeading   = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n"
 )
 
-func (m *machine) laySocket(table, columns string) {
-	m.lay("proc/" + table + " = " + socketsHeading + "   0: 0100007F:0321 6F00017F:" + columns + "     0        0 0 2 0000000000000000\n")
+func (m *machine) laySocket(table, columns string) { m.laySocketTo("6F00017F", table, columns) }
+
+func (m *machine) laySocketTo(peer, table, columns string) {
+	m.lay("proc/" + table + " = " + socketsHeading + "   0: 0100007F:0321 " + peer + ":" + columns + "     0        0 0 2 0000000000000000\n")
 }
 
-func (m *machine) isHeldByUnsentData() bool {
+func (m *machine) unsentData() string {
 	m.t.Helper()
 	leftovers := map[volume.Handle]string{handle: ""}
 	m.must(m.addUnsentData(leftovers))
-	return strings.Contains(leftovers[handle], "unsent data")
+	return leftovers[handle]
 }
+
+func (m *machine) isHeldByUnsentData() bool { return strings.Contains(m.unsentData(), "unsent data") }
 
 func TestWriteThatIsStuckInASocketKeepsAShareHeld(t *testing.T) {
 	for name, tc := range map[string]struct {
@@ -38,6 +42,7 @@ func TestWriteThatIsStuckInASocketKeepsAShareHeld(t *testing.T) {
 		"in the network of a pod":     {"77/net/tcp", closedWithAWrite, true},
 		"to an SMB server":            {"1/net/tcp", "01BD 04 00001099:00000000 01:00000A00 00000007", true},
 		"to an OSD":                   {"1/net/tcp", "1A92 04 00001099:00000000 01:00000A00 00000007", true},
+		"to a Lustre server":          {"1/net/tcp", "03DC 04 00001099:00000000 01:00000A00 00000007", true},
 		"a busy connection":           {"1/net/tcp", "0801 01 00100000:00000000 01:00000014 00000000", false},
 		"an attempt to connect":       {"1/net/tcp", "0801 02 00000001:00000000 01:00000A00 00000004", false},
 		"closed with nothing to send": {"1/net/tcp", "0801 04 00000001:00000000 01:00000A00 00000004", false},
@@ -53,6 +58,29 @@ func TestWriteThatIsStuckInASocketKeepsAShareHeld(t *testing.T) {
 
 			if held := m.isHeldByUnsentData(); held != tc.held {
 				t.Errorf("held: %v, want %v", held, tc.held)
+			}
+		})
+	}
+}
+
+func TestShareIsHeldByAConnectionToAnyPortOfItsServer(t *testing.T) {
+	const toPort20049 = "4E51 04 00001099:00000000 01:00000A00 00000007"
+	for name, tc := range map[string]struct{ fsType, options, peer, named string }{
+		"NFS":                   {"nfs4", "clientaddr=10.0.0.1,port=20049,addr=10.0.0.7", "0700000A", "10.0.0.7:20049"},
+		"SMB over IPv6":         {"cifs", "addr=fd00:0000:0000:0000:0000:0000:0000:0007,soft", "000000FD000000000000000007000000", "[fd00::7]:20049"},
+		"a link-local address":  {"nfs", "addr=fe80::7%2", "000080FE000000000000000007000000", "[fe80::7]:20049"},
+		"IPv4 in an IPv6 table": {"nfs", "addr=10.0.0.7", "0000000000000000FFFF00000700000A", "10.0.0.7:20049"},
+		"another machine":       {"nfs", "mountaddr=10.0.0.8,addr=10.0.0.7", "0800000A", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newMachine(t)
+			m.mount("0:50", tc.fsType, "server:/a", tc.options)
+			m.unmount()
+			m.laySocketTo(tc.peer, "1/net/tcp", toPort20049)
+
+			why := m.unsentData()
+			if (why == "") != (tc.named == "") || !strings.Contains(why, tc.named) {
+				t.Errorf("the leftover is %q, want a connection to %q", why, tc.named)
 			}
 		})
 	}

@@ -174,7 +174,7 @@ func teardownCases() []testCase {
 		{name: "fenced-nfs4.2", fault: "fenced; umount -l", storage: nfs("4.2", "hard"), inject: fence(unix.MNT_DETACH), want: stays},
 		{name: "fenced-nfs3-force", fault: "fenced; umount -f -l", storage: nfs("3", "hard"), inject: fence(unix.MNT_DETACH | unix.MNT_FORCE), want: by(300, clean)},
 		{name: "fenced-nfs3-sent", fault: "fenced after a write was sent; umount -f -l", storage: nfs("3", "hard"), inject: forceAfterSend, want: stays},
-		{name: "fenced-nfs4.2-sent", fault: "fenced after a write was sent; umount -f -l", storage: nfs("4.2", "hard"), inject: forceAfterSend, want: stays},
+		{name: "fenced-nfs4.2-sent", fault: "fenced after a write was sent to port 20049; umount -f -l", storage: nfsOnOwnPort, inject: forceAfterSend, want: stays},
 		{name: "exit-queueing", fault: "the monitor starts while a raw map queues; the map is removed; SIGTERM", storage: multipath("queue"), monitor: own,
 			inject: steps(cut, at(60), startMonitor, at(90), unmountPod, removeMap, terminateMonitor, awaitExit), want: by(75, stall)},
 		{name: "exit-iscsi", fault: "a probe hangs; the pod's path is unmounted; SIGTERM; the disk is deleted", storage: steps(iscsi(slowPing), ext4()), monitor: own,

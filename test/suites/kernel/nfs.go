@@ -58,6 +58,12 @@ func nfs(version, options string) step {
 	}
 }
 
+// nfsOnOwnPort is a hard NFS 4.2 mount from a port that the monitor cannot know as one of storage.
+func nfsOnOwnPort(t *trial) {
+	t.Write("/proc/fs/nfsd/portlist", "tcp 20049")
+	nfs("4.2", "hard,port=20049")(t)
+}
+
 func (t *trial) exportDir() string { return filepath.Join(exportsDir, t.Name) }
 
 // export exports the volume, or changes the options of its export.
