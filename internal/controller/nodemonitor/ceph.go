@@ -11,12 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 )
 
-const (
-	// Ceph's monitors listen on these ports, for the two versions of its protocol.
-	cephPortV1, cephPortV2 = 6789, 3300
-	// tcpEstablished is the state of an open connection in /proc/net/tcp.
-	tcpEstablished = 1
-)
+// Ceph's monitors listen on these ports, for the two versions of its protocol.
+const cephPortV1, cephPortV2 = 6789, 3300
 
 // rbdClients returns the addresses at which Ceph sees the kernel's RBD devices. Behind NAT, no interface has them.
 func (h *host) rbdClients() (clients []string) {
@@ -36,7 +32,7 @@ func (h *host) rbdClients() (clients []string) {
 //
 // IPVS connects to a Service from that Service's own address and then translates it, so services are left out.
 func (h *host) findCephSources(services []netip.Prefix) ([]string, error) {
-	if !h.known.contains(mayBeOnCeph) {
+	if !h.known.contains(func(f *knownFilesystem) bool { return f.remote.isCeph }) {
 		return h.cephSources, nil // the list of all connections is costly on a busy node
 	}
 	connections, err := readConnections(filepath.Join(h.proc, "1"))
@@ -53,10 +49,6 @@ func (h *host) findCephSources(services []netip.Prefix) ([]string, error) {
 		}
 	}
 	return h.cephSources, nil
-}
-
-func mayBeOnCeph(f *knownFilesystem) bool {
-	return strings.Contains(f.fsType, "ceph") || mappedImage(f.object.dir) != ""
 }
 
 // readConnections lists the TCP sockets in the network namespace of a process, given its directory in /proc.

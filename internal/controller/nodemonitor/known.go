@@ -2,7 +2,6 @@ package nodemonitor
 
 import (
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -46,8 +45,7 @@ type knownFilesystem struct {
 	filesystem
 	handle volume.Handle
 	object sysfsObject
-	// server is the zero address unless this is a share.
-	server netip.Addr
+	remote remote
 	needed time.Time
 	// failed is true if a probe has found an error.
 	failed bool
@@ -95,11 +93,11 @@ func (h *host) remember(found map[volume.Handle][]target, foreign []*mountinfo.I
 				k.all[key] = f
 			}
 			f.needed = now
-			if t.mount != nil {
-				f.server = serverOf(t.mount)
-			}
 			if object, ok := h.objectOf(t); ok {
 				f.object = object
+			}
+			if !f.remote.isCeph { // an NBD device looks like a disk once it is disconnected
+				f.remote = remoteOf(t, f.object)
 			}
 		}
 	}
@@ -138,32 +136,25 @@ func (k *knownFilesystems) byVolume() map[volume.Handle][]filesystem {
 	return filesystems
 }
 
-// isOnlyOnDisks reports whether the volume is known to have been on block devices alone, and on none of Ceph's.
-func (k *knownFilesystems) isOnlyOnDisks(handle volume.Handle) (seen bool) {
+// remotesOf returns where the volume's filesystems may have written over TCP, also those that have ended.
+func (k *knownFilesystems) remotesOf(handle volume.Handle) (remotes []remote) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
+	seen := false
 	for _, f := range k.all {
 		if f.handle != handle {
 			continue
 		}
-		if !f.object.isBlock || mayBeOnCeph(f) {
-			return false
-		}
 		seen = true
-	}
-	return seen
-}
-
-// serversOf returns the addresses from which the volume was mounted, also by filesystems that have ended.
-func (k *knownFilesystems) serversOf(handle volume.Handle) (servers []netip.Addr) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, f := range k.all {
-		if f.handle == handle && f.server.IsValid() {
-			servers = append(servers, f.server)
+		if f.remote != (remote{}) {
+			remotes = append(remotes, f.remote)
 		}
 	}
-	return servers
+	if !seen {
+		return []remote{anyRemote}
+	}
+	return remotes
 }
 
 // hasDevice reports whether a block device is known to be that of some volume.
