@@ -15,6 +15,8 @@ import (
 // These are values in /proc/net/tcp.
 const (
 	tcpEstablished = 1
+	// tcpFinWait1 is the state of a connection that only this end has closed.
+	tcpFinWait1 = 4
 	// probeTimer runs for a socket that has data and cannot send it.
 	probeTimer = 4
 	// initialTimeout is the timeout for a retransmission before the first answer, in hundredths of a second.
@@ -72,11 +74,12 @@ func findStuck(sockets string) (peers []netip.AddrPort) {
 		}
 
 		hasData := queued > 1 // a SYN or a FIN counts as one byte
-		// What a closed socket has is old, however well it drains. An open one may be busy for another mount.
-		isClosed := state != tcpEstablished
 		// Retransmissions into a window that has shrunk are not counted, but they double the timeout.
 		isWaiting := retransmissions > 0 || timer == probeTimer || timeout > initialTimeout
-		if hasData && (isClosed || isWaiting) {
+		// What a closed socket has is old, however well it drains, while an open one may be busy for another mount. In the
+		// other states the server has closed its end and reads no more, and the socket can stay for good.
+		isStuck := state == tcpFinWait1 || state == tcpEstablished && isWaiting
+		if hasData && isStuck {
 			peers = append(peers, netip.AddrPortFrom(addressOfWords(address), port))
 		}
 	}

@@ -49,6 +49,7 @@ func TestWriteThatIsStuckInASocketKeepsAShareHeld(t *testing.T) {
 		"the window has shrunk":       {"1/net/tcp", "0801 01 00100000:00000000 01:00000200 00000000 640", true},
 		"to a port of Ceph's range":   {"1/net/tcp", toAnOSD, false},
 		"to a Lustre server":          {"1/net/tcp", "03DC 04 00001099:00000000 01:00000A00 00000007 20", true},
+		"the server has closed too":   {"1/net/tcp", "0801 09 00002C9B:00000001 00:00000000 00000006 1382", false},
 		"a busy connection":           {"1/net/tcp", "0801 01 00100000:00000000 01:00000014 00000000 20", false},
 		"an attempt to connect":       {"1/net/tcp", "0801 02 00000001:00000000 01:00000A00 00000004 20", false},
 		"closed with nothing to send": {"1/net/tcp", "0801 04 00000001:00000000 01:00000A00 00000004 20", false},
