@@ -32,7 +32,7 @@ type Screen struct {
 }
 
 // Status runs the plugin's status as the cluster's administrator. On real nodes kubectl starts it, and it finds the
-// leader itself. Virtual nodes have no port-forward, so there it gets the leader's address.
+// leader itself. On virtual nodes the leader may be a process without a pod, so there it gets the leader's address.
 func (r *Rig) Status(ctx context.Context, args ...string) (Screen, error) {
 	plugin, err := Program(Plugin)
 	if err != nil {

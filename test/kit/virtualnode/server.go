@@ -20,7 +20,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/nodectl"
 )
 
-// startServer serves the kubelet's endpoints for logs and exec on a free port, until stop.
+// startServer serves the kubelet's endpoints for logs, exec and port-forward on a free port, until stop.
 func (a *Agent) startServer(ctx context.Context) (stop func(), err error) {
 	if a.cfg.ClientCAs == nil || !net.ParseIP(a.cfg.IP).IsLoopback() {
 		klog.FromContext(ctx).Info("Not serving kubectl logs and exec: they need the cluster's certificate authority and a loopback node address")
@@ -47,8 +47,9 @@ func (a *Agent) startServer(ctx context.Context) (stop func(), err error) {
 	mux := http.NewServeMux()
 	mux.Handle("GET /containerLogs/{namespace}/{pod}/{container}", a.withContainer("get", a.podProvider.serveLogs))
 	mux.Handle("/exec/{namespace}/{pod}/{container}", a.withContainer("create", a.podProvider.serveExec))
+	mux.Handle("/portForward/{namespace}/{pod}", a.withPod("create", a.podProvider.servePortForward))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		http.Error(w, "the virtual node serves logs and exec, not "+r.URL.Path, http.StatusNotImplemented)
+		http.Error(w, "the virtual node serves logs, exec and port-forward, not "+r.URL.Path, http.StatusNotImplemented)
 	})
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: a.cfg.APITimeout, BaseContext: func(net.Listener) context.Context { return ctx }}
 	go func() {
@@ -59,26 +60,36 @@ func (a *Agent) startServer(ctx context.Context) (stop func(), err error) {
 	return func() { _ = server.Close() }, nil
 }
 
-// withContainer authorizes a request and finds its container. serve returns an error only before
-// it has replied.
-func (a *Agent) withContainer(verb string, serve func(http.ResponseWriter, *http.Request, *v1.Pod, *v1.Container) error) http.HandlerFunc {
+// withPod authorizes a request and finds its pod. serve returns an error only before it has replied.
+func (a *Agent) withPod(verb string, serve func(http.ResponseWriter, *http.Request, *v1.Pod) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := a.authorize(r, verb); err != nil {
 			http.Error(w, err.Error(), http.StatusForbidden)
 			return
 		}
 		for _, st := range a.loops.Pods() {
-			c := findContainer(st.Pod, r.PathValue("container"))
-			if c == nil || st.Gone || st.Pod.Namespace != r.PathValue("namespace") || st.Pod.Name != r.PathValue("pod") {
+			if st.Gone || st.Pod.Namespace != r.PathValue("namespace") || st.Pod.Name != r.PathValue("pod") {
 				continue
 			}
-			if err := serve(w, r, st.Pod, c); err != nil {
+			if err := serve(w, r, st.Pod); err != nil {
 				http.Error(w, err.Error(), http.StatusBadRequest)
 			}
 			return
 		}
-		http.Error(w, "the node has no such container", http.StatusNotFound)
+		http.Error(w, "the node has no such pod", http.StatusNotFound)
 	}
+}
+
+// withContainer is withPod for a request that also names a container.
+func (a *Agent) withContainer(verb string, serve func(http.ResponseWriter, *http.Request, *v1.Pod, *v1.Container) error) http.HandlerFunc {
+	return a.withPod(verb, func(w http.ResponseWriter, r *http.Request, pod *v1.Pod) error {
+		c := findContainer(pod, r.PathValue("container"))
+		if c == nil {
+			http.Error(w, "the node has no such container", http.StatusNotFound)
+			return nil
+		}
+		return serve(w, r, pod, c)
+	})
 }
 
 // authorize asks the API server, since the authority also signs for users who must get no shell.

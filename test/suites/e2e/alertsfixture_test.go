@@ -100,8 +100,8 @@ func (w *world) openDesk(ctx context.Context, t *testing.T, statusArgs ...string
 	return d
 }
 
-// forwardToLeader returns an address at which the current leader answers. It stands for the port-forward that virtual
-// nodes lack, and waits for the next leader as status does.
+// forwardToLeader returns an address at which the current leader answers. It stands for the port-forward, which needs
+// a pod, and waits for the next leader as status does.
 func (w *world) forwardToLeader(t *testing.T) string {
 	server := httptest.NewServer(http.HandlerFunc(func(res http.ResponseWriter, req *http.Request) {
 		for answered := false; !answered; {

@@ -33,7 +33,7 @@ func TestPodThatCannotStartIsDownWithAndWithoutALeader(t *testing.T) {
 	_, err := w.AwaitStatus(ctx, "both pods as down", hasBoth)
 	rig.Must(t, err)
 
-	// Virtual nodes have no port-forward, so without an address the plugin reaches no leader.
+	// The sidecar has no pod, so without an address the plugin reaches no leader.
 	screen, err := w.Status(ctx, "--address=")
 	rig.Must(t, err)
 	screen.Want(t, 1, "Down now: 2 pods", unattached.pod.Name, "AwaitingAttach", "CannotStart")

@@ -77,8 +77,7 @@ func (y *year) awaitSidecar(mode string) status.Instance {
 	return leader
 }
 
-// statusOf runs status with the address of a replica, because virtual nodes have no port-forward. The result is empty
-// if there is no answer.
+// statusOf runs status with the address of a replica. The result is empty if there is no answer.
 func (y *year) statusOf(pod *v1.Pod) (s status.Status) {
 	// The exit code is ignored, because it also reports pods that would not move.
 	out, _ := y.user.Kubectl(y.ctx, "ha-sidecar", "status", "-o", "json", "--address="+net.JoinHostPort(pod.Status.PodIP, y.port))
