@@ -149,11 +149,11 @@ func (e *Elector) IsLeader() bool {
 	return true
 }
 
-// Waiting names the first lease that another process holds, and its holder. It is empty if there is
+// Waiting names the first unexpired lease of another process, and its holder. It is empty if there is
 // none.
 func (e *Elector) Waiting() string {
 	for _, l := range e.locks {
-		if holder := l.otherHolder(); holder != "" {
+		if holder := l.unexpiredHolder(); holder != "" {
 			return fmt.Sprintf("lease %s/%s is held by %s", e.cfg.Namespace, l.name, holder)
 		}
 	}

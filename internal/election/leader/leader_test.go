@@ -178,6 +178,21 @@ func TestStopWhileWaitingReleasesWhatIsHeld(t *testing.T) {
 	})
 }
 
+func TestWaitingNamesNoLeaseThatHasExpired(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer()
+		s.give("second", "killed-predecessor", 5)
+		s.give("third", "old-sidecar", 60)
+		r := s.start(t, "me", "first", "second", "third")
+
+		synctest.Sleep(10 * time.Second)
+		if want := "lease csi/third is held by old-sidecar"; r.Waiting() != want {
+			t.Errorf("Waiting() = %q, want %q", r.Waiting(), want)
+		}
+		_ = r.end()
+	})
+}
+
 func TestTakeoverAfterRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer()
