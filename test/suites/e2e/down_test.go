@@ -23,17 +23,23 @@ func TestPodThatCannotStartIsDownWithAndWithoutALeader(t *testing.T) {
 	ctx := rig.Context(t, 3*testTimeout)
 	unattached := w.startStuckDatabase(ctx, t, "unattached", "node-1", w.Driver, "ControllerPublishVolume")
 	w.startStuckDatabase(ctx, t, "unmounted", "node-1", w.NodeNamed("node-1").Driver, "NodeStageVolume")
-	hasBoth := func(s status.Status) bool {
-		var reasons []string
-		for _, o := range s.Down {
-			reasons = append(reasons, o.Reason)
+	hasReasons := func(want ...string) func(status.Status) bool {
+		return func(s status.Status) bool {
+			var reasons []string
+			for _, o := range s.Down {
+				reasons = append(reasons, o.Reason)
+			}
+			return slices.Equal(slices.Sorted(slices.Values(reasons)), want)
 		}
-		return slices.Equal(slices.Sorted(slices.Values(reasons)), []string{"AwaitingAttach", "MountFails"})
 	}
-	_, err := w.AwaitStatus(ctx, "both pods as down", hasBoth)
+
+	// The leader counts an attach that the driver refuses as a mount that fails.
+	_, err := w.AwaitStatus(ctx, "both pods as down", hasReasons("MountFails", "MountFails"))
 	rig.Must(t, err)
 
-	// The sidecar has no pod, so without an address the plugin reaches no leader.
+	// The sidecar has no pod, so without an address the plugin reaches no leader. It then allows a minute for a start.
+	_, err = w.AwaitStatus(ctx, "both pods as down without a leader", hasReasons("AwaitingAttach", "CannotStart"), "--address=")
+	rig.Must(t, err)
 	screen, err := w.Status(ctx, "--address=")
 	rig.Must(t, err)
 	screen.Want(t, 1, "Down now: 2 pods", unattached.pod.Name, "AwaitingAttach", "CannotStart")
