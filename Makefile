@@ -59,7 +59,7 @@ Change it (see CONTRIBUTING.md)
 Long runs
   make suite         List the long test suites; NAME=smoke runs one
   make bench         List the benchmarks; NAME=attach runs one
-  make guards        Remove each safety check and see its test fail, 35 min (root); SINCE=main
+  make guards        Remove each safety check and see its test fail, 1 h (root); SINCE=main
   make histories     Play 1,000 random histories of each property; HISTORIES=100 FIRST=7 PROPERTIES=TestX
   make compat        Upgrade from the release, roll back, and compare the API, 35 min (root)
 endef
