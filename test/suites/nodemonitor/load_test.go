@@ -48,7 +48,8 @@ func TestLoadRaisesNoAlarm(t *testing.T) {
 	rig.Must(t, node.Monitor.Stop(time.Minute))
 	began := time.Now()
 	rig.Must(t, node.StartMonitor(t.Context(), "--kubelet-dir="+top, "--http-endpoint=127.0.0.1:0"))
-	first := awaitReport(t, world, func(r volume.NodeReport) bool { return r.Time.After(began) })
+	// The monitor may report once before it has found the disks.
+	first := awaitReport(t, world, func(r volume.NodeReport) bool { return r.Time.After(began) && len(r.Disks) == *volumes })
 
 	measure(t, fmt.Sprintf("the monitor of %d volumes", *volumes), node.Monitor.Pid(), func() {
 		ctx, cancel := context.WithTimeout(t.Context(), *load)
