@@ -83,8 +83,8 @@ func checkMountTimeout(s situation, m *plannedMove, vol *member) move.Findings {
 
 	// After an outage of the storage, the kubelets retry up to two minutes apart. This one will probably succeed too.
 	if elsewhere.worksSince.After(errs.Last) {
-		return keepWaitingPod(s, m, "the storage works again on another node, and this kubelet has not tried since",
-			"wait for the kubelet's next attempt, which comes within two minutes; if that fails too, check the node's path to the storage")
+		return keepWaitingPod(s, m, "the storage works again on another node, and Kubernetes has not tried on this one since",
+			"wait for the next attempt, which comes within two minutes; if that fails too, check the node's path to the storage")
 	}
 
 	wanted := failedBefore
@@ -111,7 +111,7 @@ func checkMountTimeout(s situation, m *plannedMove, vol *member) move.Findings {
 func checkKubeletPauses(s situation, m *plannedMove) move.Findings {
 	for _, f := range s.failuresOf(m.closure) {
 		if s.now.Sub(s.verdicts[f.key].Mount.Last) >= mountRetryPause {
-			return awaitMount(s, m, "the kubelet's next attempt has not failed yet")
+			return awaitMount(s, m, "the next attempt has not failed yet")
 		}
 	}
 	return nil
@@ -146,10 +146,11 @@ func mountTimeout(c *clusterView, vol *member) (timeout time.Duration, isSet boo
 }
 
 // awaitMount explains why a pod that cannot mount stays. Status adds the command that moves it.
+// The error may be that of an attach, in which the kubelet has no part.
 func awaitMount(s situation, m *plannedMove, why string) move.Findings {
 	return move.Findings{{
 		Reason: move.MountFails,
-		Detail: "the kubelet of node " + m.node.name + " keeps trying to mount the volume" + detail(s.verdicts[m.cause.key]),
+		Detail: "Kubernetes keeps trying to attach or mount the volume on node " + m.node.name + detail(s.verdicts[m.cause.key]),
 		Note:   "The pod stays, because " + why,
 	}}
 }

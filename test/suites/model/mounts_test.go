@@ -108,7 +108,7 @@ func TestPodThatCannotAttachIsTreatedLikeOneThatCannotMount(t *testing.T) {
 		play(t, s, func(w *world) {
 			w.do(func() { addPod(w) })
 			w.awaitPage(pagesWithin)
-			w.wantMention(w.outageOf("db-new"), "MountFails", "the array is busy", "kubectl cordon n4 && kubectl delete pod -n ns db-new")
+			w.wantMention(w.outageOf("db-new"), "MountFails", "trying to attach", "the array is busy", "kubectl cordon n4 && kubectl delete pod -n ns db-new")
 
 			w.run(15 * time.Minute)
 			w.wantOnlyEvictions(0)
