@@ -28,7 +28,7 @@ const kubeletVersion = "v1.37.2-virtualnode"
 type nodeProvider struct {
 	cfg   *Config
 	inUse func() []v1.UniqueVolumeName
-	// port serves logs and exec; it is set before the node is registered.
+	// port serves logs, exec and port-forward; it is set before the node is registered.
 	port int32
 
 	mu     sync.Mutex

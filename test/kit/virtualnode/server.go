@@ -23,7 +23,7 @@ import (
 // startServer serves the kubelet's endpoints for logs, exec and port-forward on a free port, until stop.
 func (a *Agent) startServer(ctx context.Context) (stop func(), err error) {
 	if a.cfg.ClientCAs == nil || !net.ParseIP(a.cfg.IP).IsLoopback() {
-		klog.FromContext(ctx).Info("Not serving kubectl logs and exec: they need the cluster's certificate authority and a loopback node address")
+		klog.FromContext(ctx).Info("Not serving kubectl logs, exec and port-forward: they need the cluster's certificate authority and a loopback node address")
 		return func() {}, nil
 	}
 	// Self-signed, as a kubelet's by default.
@@ -54,7 +54,7 @@ func (a *Agent) startServer(ctx context.Context) (stop func(), err error) {
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: a.cfg.APITimeout, BaseContext: func(net.Listener) context.Context { return ctx }}
 	go func() {
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			klog.FromContext(ctx).Error(err, "Serving kubectl logs and exec failed")
+			klog.FromContext(ctx).Error(err, "Serving the kubelet's endpoints failed")
 		}
 	}()
 	return func() { _ = server.Close() }, nil
