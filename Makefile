@@ -14,7 +14,7 @@ export MICROMAMBA ?= $(shell command -v micromamba)
 # The version that is built from source. Its volume health API is in no ready-made version.
 NEWEST_K8S := $(shell awk '$$1 == "k8s.io/kubernetes" {print substr($$2, 2)}' localcluster/go.mod)
 # The release after it. K8S=1.38 builds it.
-export NEXT_K8S := 1.38.0-rc.0
+export NEXT_K8S := 1.38.0
 K8S ?= $(if $(MICROMAMBA),1.34.3,$(NEWEST_K8S))
 CONDA_HELM := 4.2.0
 HELM3 := 3.19.0
