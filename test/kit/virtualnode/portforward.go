@@ -18,20 +18,26 @@ func (p *podProvider) servePortForward(w http.ResponseWriter, r *http.Request, p
 	if err != nil {
 		return err
 	}
-	portforward.ServePortForward(w, r, forwarder{p.podIP(pod)}, pod.Name, string(pod.UID), opts,
+	portforward.ServePortForward(w, r, forwarder{r.Context(), p.podIP(pod)}, pod.Name, string(pod.UID), opts,
 		execIdleTimeout, remotecommand.DefaultStreamCreationTimeout, portforward.SupportedProtocols)
 	return nil
 }
 
 // forwarder connects to the pod's address instead of its 127.0.0.1, which all pods of virtual nodes share.
-type forwarder struct{ podIP string }
+type forwarder struct {
+	// request ends when the client has gone. The context that the library passes never ends.
+	request context.Context
+	podIP   string
+}
 
 func (f forwarder) PortForward(ctx context.Context, _, _ string, port int32, stream io.ReadWriteCloser) error {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", net.JoinHostPort(f.podIP, strconv.Itoa(int(port))))
 	if err != nil {
 		return err
 	}
-	defer func() { _ = conn.Close() }()
+	hangUp := func() { _ = conn.Close() }
+	defer hangUp()
+	defer context.AfterFunc(f.request, hangUp)()
 
 	go func() {
 		_, _ = io.Copy(conn, stream)
