@@ -1,7 +1,6 @@
 package app
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -69,7 +68,7 @@ func (p *process) checkLeases(driver string) (problems []status.Problem) {
 
 	if len(problems) == 0 && !p.elect.IsLeader() {
 		return []status.Problem{{
-			Code: status.NoLeader, Message: "this process does not lead: " + cmp.Or(p.elect.Waiting(), "it has not acquired its leases"),
+			Code: status.NoLeader, Message: "this process does not lead: " + whyNotLeader(p.elect),
 			Remedy: "ask the leader; during a change of leader, or while the leases of replaced sidecars expire, ask again in half a minute",
 		}}
 	}

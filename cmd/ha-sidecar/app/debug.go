@@ -48,7 +48,7 @@ func (d *debug) leader(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte("leads\n"))
 		return
 	}
-	_, _ = w.Write([]byte("waits: " + d.elect.Waiting() + "\n"))
+	_, _ = w.Write([]byte("waits: " + whyNotLeader(d.elect) + "\n"))
 }
 
 const notBuilt = "the controllers are not created yet: waiting for the driver or the API server"

@@ -82,7 +82,7 @@ func TestDebugPages(t *testing.T) {
 		want(http.StatusServiceUnavailable, path, "not created yet")
 	}
 	want(http.StatusNotFound, "/debug/other", "")
-	want(http.StatusOK, "/debug/leader", "waits: ")
+	want(http.StatusOK, "/debug/leader", "waits: it has not acquired its leases")
 	d.elect.set(leader.None{})
 	want(http.StatusOK, "/debug/leader", "leads")
 

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -25,6 +26,11 @@ type elector interface {
 	Waiting() string
 	Blockers() []leader.Blocker
 	Run(ctx context.Context, lead leader.Lead) error
+}
+
+// whyNotLeader has an answer even if no other process is known to hold a lease, as while the API server is unreachable.
+func whyNotLeader(e elector) string {
+	return cmp.Or(e.Waiting(), "it has not acquired its leases")
 }
 
 // leadership is the part of an elector that controllers use.
