@@ -81,10 +81,11 @@ func checkMountTimeout(s situation, m *plannedMove, vol *member) move.Findings {
 		return keepWaitingPod(s, m, "no pod on another node is Ready with a volume of its driver and StorageClass", "check the storage system, and the pod's events")
 	}
 
-	// After an outage of the storage, the kubelets retry up to two minutes apart. This one will probably succeed too.
-	if elsewhere.worksSince.After(errs.Last) {
+	// After an outage of the storage, the kubelets retry up to two minutes apart. An attacher pauses longer.
+	// The next attempt here will probably succeed too.
+	if elsewhere.worksSince.After(errs.Tried) {
 		return keepWaitingPod(s, m, "the storage works again on another node, and Kubernetes has not tried on this one since",
-			"wait for the next attempt, which comes within two minutes; if that fails too, check the node's path to the storage")
+			"wait for the next attempt, which comes within two minutes, or five for an attach; if that fails too, check the node's path to the storage")
 	}
 
 	wanted := failedBefore
@@ -100,7 +101,7 @@ func checkMountTimeout(s situation, m *plannedMove, vol *member) move.Findings {
 
 	// Only the errors since the storage has worked elsewhere count. After an outage, the kubelets retry up to two minutes
 	// apart, and the first one to succeed would otherwise get the pods of all others evicted.
-	if errs.Last.Sub(move.Latest(errs.First, elsewhere.worksSince)) < timeout {
+	if errs.Tried.Sub(move.Latest(errs.First, elsewhere.worksSince)) < timeout {
 		return awaitMount(s, m, fmt.Sprintf("its mount has not failed for more than %s while the storage worked on another node", timeout))
 	}
 	return nil

@@ -92,6 +92,8 @@ type Reading struct {
 type MountErrors struct {
 	// First and Last are the times of the first and the latest error, by the kubelet's clock.
 	First, Last time.Time
+	// Tried is when the latest attempt failed. It is before Last if that event only repeats the driver's answer to an attach.
+	Tried time.Time
 	// TimedOut is true if a call to the driver for any of the pod's volumes has timed out. That call may still be
 	// checking or creating a filesystem, whatever the driver has answered since.
 	TimedOut bool

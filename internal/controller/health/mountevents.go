@@ -8,6 +8,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -31,8 +32,9 @@ const (
 
 // Kubernetes shows the cause of a failed mount only in the event's message.
 var (
-	stillAtWork = regexp.MustCompile(`code = (DeadlineExceeded|Canceled|Aborted)|context deadline exceeded`)
-	noPlugin    = regexp.MustCompile(`not found in the list of registered CSI drivers|code = Unavailable desc = connection error`)
+	answerOfDriver = regexp.MustCompile(`rpc error: code = `)
+	stillAtWork    = regexp.MustCompile(`code = (DeadlineExceeded|Canceled|Aborted)|context deadline exceeded`)
+	noPlugin       = regexp.MustCompile(`not found in the list of registered CSI drivers|code = Unavailable desc = connection error`)
 )
 
 // reasonsAfterMount are those of the events that the kubelet sends only once a pod has all its volumes.
@@ -41,13 +43,13 @@ var reasonsAfterMount = []string{"Pulling", "Pulled", "Started", "FailedCreatePo
 // lastingMountError returns the last error of a mount that has failed for long enough by the kubelet's clock, and a
 // summary of all its errors. Otherwise the message is empty. While the driver refuses to attach the volume, those errors
 // count too.
-func lastingMountError(events []v1.Event, w mountWait, attachFails bool, confirmAfter time.Duration) (message string, errs volume.MountErrors) {
+func lastingMountError(events []v1.Event, w mountWait, attachErr *storagev1.VolumeError, confirmAfter time.Duration) (message string, errs volume.MountErrors) {
 	events = slices.DeleteFunc(slices.Clone(events), func(e v1.Event) bool { return e.InvolvedObject.UID != w.uid })
 	mountedAt := lastMountedAt(events)
 
 	for i := range events {
 		e := &events[i]
-		isRefusal := attachFails && isAttachError(e)
+		isRefusal := attachErr != nil && isAttachError(e)
 		isError := isMountError(e) || isRefusal
 		if !isError || !e.LastTimestamp.After(mountedAt) {
 			continue
@@ -70,6 +72,12 @@ func lastingMountError(events []v1.Event, w mountWait, attachFails bool, confirm
 		}
 	}
 	errs.NoPlugin = noPlugin.MatchString(message)
+
+	// kube-controller-manager's events repeat the error in the VolumeAttachment, while the attacher backs off for minutes.
+	errs.Tried = errs.Last
+	if attachErr != nil && answerOfDriver.MatchString(attachErr.Message) {
+		errs.Tried = move.Earlier(errs.Last, attachErr.Time.Time)
+	}
 
 	needed := mountFailureFactor * confirmAfter
 	if errs.TimedOut {

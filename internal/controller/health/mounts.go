@@ -213,12 +213,15 @@ func volumesMounted(pod *v1.Pod) bool {
 	return pod.Status.Phase == v1.PodRunning || kube.ConditionOf(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
 }
 
-// attachFails reports whether the volume's attachment to the pod's node has an error. Once the volume is attached, the
+// attachError returns the error of the volume's attachment to the pod's node, if any. Once the volume is attached, the
 // kubelet may be checking its filesystem, and the earlier errors must not get the pod evicted.
-func (m *Monitor) attachFails(w mountWait) bool {
-	return slices.ContainsFunc(m.listers.vasByVolume(w.pv), func(va *storagev1.VolumeAttachment) bool {
-		return va.Spec.NodeName == w.key.Node && !va.Status.Attached && va.Status.AttachError != nil
-	})
+func (m *Monitor) attachError(w mountWait) *storagev1.VolumeError {
+	for _, va := range m.listers.vasByVolume(w.pv) {
+		if va.Spec.NodeName == w.key.Node && !va.Status.Attached && va.Status.AttachError != nil {
+			return va.Status.AttachError
+		}
+	}
+	return nil
 }
 
 // handleMountReport passes a report to the tracker. A successful mount matters only after a failure.

@@ -245,6 +245,33 @@ func TestAttachCountsAsAFailingMountOnlyWhileTheDriverRefusesIt(t *testing.T) {
 	}
 }
 
+func TestOnlyAnAnswerOfTheDriverDatesTheLastAttemptToAttach(t *testing.T) {
+	const answer = "rpc error: code = Internal desc = busy"
+	const lastEvent = 2 * time.Minute
+	at := func(d time.Duration) metav1.Time { return metav1.NewTime(t0.Add(d)) }
+
+	for name, c := range map[string]struct {
+		err   storagev1.VolumeError
+		tried time.Duration
+	}{
+		"an old answer":               {storagev1.VolumeError{Message: answer, Time: at(time.Second)}, time.Second},
+		"an answer after the event":   {storagev1.VolumeError{Message: answer, Time: at(time.Hour)}, lastEvent},
+		"an answer without a time":    {storagev1.VolumeError{Message: answer}, lastEvent},
+		"an error that is still true": {storagev1.VolumeError{Message: "the node is fenced", Time: at(time.Second)}, lastEvent},
+	} {
+		t.Run(name, func(t *testing.T) {
+			pod := waitingPod("p", "pv")
+			event := failedMount(pod, "a", `AttachVolume.Attach failed for volume "pv" : `+c.err.Message, 0, lastEvent)
+			event.Reason = reasonFailedAttach
+
+			_, errs := lastingMountError([]v1.Event{*event}, mountWait{uid: pod.UID, pv: "pv"}, &c.err, time.Second)
+			if want := t0.Add(c.tried); !errs.Tried.Equal(want) {
+				t.Errorf("tried at %s, want %s", errs.Tried, want)
+			}
+		})
+	}
+}
+
 func TestVolumesOfAPodShareOneReadOfItsEvents(t *testing.T) {
 	pod := waitingPod("p", "pv")
 	objects := returnedToFailedNode(failedMount(pod, "a", mountError, 0, time.Second))

@@ -19,6 +19,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
+const arrayIsBusy = "rpc error: code = Internal desc = the array is busy"
+
 func attacherFinalizer() string {
 	return "external-attacher/" + strings.ReplaceAll(blockDriver, ".", "-")
 }
@@ -30,6 +32,8 @@ type attacher struct {
 	fails, publishFails bool
 	// refusesNode is a node to which no volume can be published.
 	refusesNode string
+	// pausesUntil is when it next retries a publish that has failed.
+	pausesUntil time.Time
 	// diesMidway: it restarts between the two writes that end a detach.
 	diesMidway bool
 	// attachTakes is the time from the creation of an attachment until its publish lands, even if it is deleted meanwhile.
@@ -67,13 +71,15 @@ func (w *world) publish(name string, va *storagev1.VolumeAttachment) {
 	switch fails := w.attacher.publishFails || w.attacher.refusesNode == va.Spec.NodeName; {
 	case fails && va.DeletionTimestamp != nil:
 		w.attaching.Delete(va.UID)
-	case fails:
+	case va.Status.AttachError != nil && time.Now().Before(w.attacher.pausesUntil):
 		w.reportFailedAttach(name, va)
-		if va.Status.AttachError == nil {
+	case fails:
+		if va.Status.AttachError == nil || isAttachRetryDue(va) {
 			w.editAttachment(name, func(va *storagev1.VolumeAttachment) {
-				va.Status.AttachError = &storagev1.VolumeError{Time: metav1.Now(), Message: "the array is busy"}
+				va.Status.AttachError = &storagev1.VolumeError{Time: metav1.Now(), Message: arrayIsBusy}
 			})
 		}
+		w.reportFailedAttach(name, va)
 	case time.Since(va.CreationTimestamp.Time) >= w.attacher.attachTakes:
 		w.attaching.Delete(va.UID)
 		w.storage.publish(publication{name, va.Spec.NodeName})
@@ -81,17 +87,20 @@ func (w *world) publish(name string, va *storagev1.VolumeAttachment) {
 	}
 }
 
-// reportFailedAttach is the attach-detach controller, which tries again at the pace of a kubelet.
-func (w *world) reportFailedAttach(name string, va *storagev1.VolumeAttachment) {
+// isAttachRetryDue has the pace of a kubelet's retries.
+func isAttachRetryDue(va *storagev1.VolumeAttachment) bool {
 	age := time.Since(va.CreationTimestamp.Time).Truncate(time.Second)
 	var failures int32
 	for mountRetryAfter(failures) < age {
 		failures++
 	}
+	return mountRetryAfter(failures).Truncate(time.Second) == age
+}
 
-	isDue := mountRetryAfter(failures).Truncate(time.Second) == age
-	if pod := w.podOf(name); isDue && pod != nil && pod.Spec.NodeName == va.Spec.NodeName {
-		w.recordKubeletEvent(pod, "FailedAttachVolume", fmt.Sprintf("AttachVolume.Attach failed for volume %q : the array is busy", name))
+// reportFailedAttach is the attach-detach controller, which repeats the attachment's error whether or not it is new.
+func (w *world) reportFailedAttach(name string, va *storagev1.VolumeAttachment) {
+	if pod := w.podOf(name); isAttachRetryDue(va) && pod != nil && pod.Spec.NodeName == va.Spec.NodeName {
+		w.recordKubeletEvent(pod, "FailedAttachVolume", fmt.Sprintf("AttachVolume.Attach failed for volume %q : %s", name, arrayIsBusy))
 	}
 }
 

@@ -125,6 +125,19 @@ func TestPodThatCannotAttachIsTreatedLikeOneThatCannotMount(t *testing.T) {
 		})
 	})
 
+	t.Run("it stays while the events only repeat an old answer of the driver", func(t *testing.T) {
+		playWithMountTimeout(t, s, func(w *world) {
+			w.do(func() { addPod(w) })
+			w.run(20 * time.Second)
+			w.do(func() {
+				w.attacher.refusesNode = ""
+				w.attacher.pausesUntil = time.Now().Add(5 * time.Minute)
+			})
+			w.await("the pod runs", 6*time.Minute, w.allRun)
+			w.wantOnlyEvictions(0)
+		})
+	})
+
 	t.Run("it tries one other node if no node can attach", func(t *testing.T) {
 		playWithMountTimeout(t, s, func(w *world) {
 			w.do(func() {
