@@ -200,11 +200,11 @@ func (r *Rig) Restart(ctx context.Context, extra ...string) (*Sidecar, error) {
 }
 
 // RestartUnready is like Restart but waits only for liveness.
-func (r *Rig) RestartUnready(ctx context.Context) (*Sidecar, error) {
+func (r *Rig) RestartUnready(ctx context.Context, extra ...string) (*Sidecar, error) {
 	if err := r.StopSidecars(); err != nil {
 		return nil, err
 	}
-	return r.startReplica(ctx, r.chart, r.release.Program, "/livez", nil, r.sidecarArgs(nil))
+	return r.startReplica(ctx, r.chart, r.release.Program, "/livez", nil, r.sidecarArgs(extra))
 }
 
 // StopSidecars stops all replicas.

@@ -58,12 +58,19 @@ func pvPatchForbidden(s *scenario) {
 	s.wantOneCall("DeleteVolume", claim)
 }
 
-// A new leader creates no volume until it has read the journal, and reports that on pending claims.
+// restartWithoutElection starts a process that runs its controllers whatever rights it lacks. With an election, it would
+// take no Lease (ADR 71).
+func (s *scenario) restartWithoutElection() {
+	s.t.Helper()
+	_, err := s.RestartUnready(s.ctx, "--leader-election=false")
+	s.must(err)
+}
+
+// A new process creates no volume until it has read the journal, and reports that on pending claims.
 func journalListForbidden(s *scenario) {
 	s.createClass()
 	grant := s.forbid(rig.SidecarNamespace, "configmaps", "list")
-	_, err := s.RestartUnready(s.ctx)
-	s.must(err)
+	s.restartWithoutElection()
 	claim := s.createClaim("")
 	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "allow get, list, create and update of configmaps")
 	s.wantNoCall("CreateVolume", claim)
@@ -79,8 +86,7 @@ func attachmentListForbidden(s *scenario) {
 	old := s.boundClaim("old")
 	const attachments = "volumeattachments.storage.k8s.io"
 	grantList, grantWatch := s.forbid("", attachments, "list"), s.forbid("", attachments, "watch")
-	_, err := s.RestartUnready(s.ctx)
-	s.must(err)
+	s.restartWithoutElection()
 	claim := s.boundClaim("")
 	s.deleteClaim(old)
 	s.awaitEvent(pvName(old), provisioner.ReasonVolumeFailedDelete, "allow list and watch of volumeattachments")
