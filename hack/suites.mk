@@ -4,7 +4,7 @@
 ##
 ## Without a cluster
 
-##   model          The whole program against a model of a cluster, in virtual time. 2 min.
+##   model          The whole program against a model of a cluster, in virtual time. 10 min.
 ##                  LIST=slow or LIST=race runs a list in test/suites/model. TESTFLAGS="-run TestX".
 ##                  RACE=1 adds the race detector, which needs a C compiler.
 suite-model: $(BIN)/gotestsum $(if $(RACE),race) $(LIST:%=test/suites/model/%.txt)
@@ -56,16 +56,17 @@ suite-smoke: kubernetes $(RIG_PROGRAMS) $(BIN)/mockdriver $(UPSTREAM) $(BIN)/got
 	CGO_ENABLED=0 $(call report,smoke,testname) $(TAG) $(call listed,test/smoke.txt)
 	CGO_ENABLED=0 $(call report,filesystems,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -run $(call tagged,internal/controller/nodemonitor) ./internal/controller/nodemonitor
 
-##   before-merge   integration, e2e, agents, modules, the chart's lint and one guard. 2 to 3 h.
+##   before-merge   integration, model, e2e, agents, modules, the chart's lint and one guard. 2 to 3 h.
 ##                  Needs what those need.
-suite-before-merge: suite-integration chart suite-e2e suite-agents suite-modules
+suite-before-merge: suite-integration suite-model chart suite-e2e suite-agents suite-modules
 	./test/guards/run.sh --sample
 
 ##   integration    Unit tests and the packages' tests that need root, such as csi-sanity, with the race
-##                  detector. At least 8 min. Needs loop devices and a C compiler.
+##                  detector, which would make the model ten times slower: that is left out. 30 min.
+##                  Needs loop devices and a C compiler.
 ##                  PKGS=./pkg/x TESTFLAGS="-run TestX".
 suite-integration: $(RIG) $(BIN)/gotestsum race mkfs
-	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 2h $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(SUITES:%=-e '/test/suites/%$$'))
+	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 2h $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(patsubst %,-e '/test/suites/%$$',model $(SUITES)))
 
 ##   e2e            Every controller, end to end. Up to 3 h. Needs loop devices and the git history.
 ##                  PKGS=./test/suites/e2e TESTFLAGS="-v -run TestX", where -v prints the logs.
