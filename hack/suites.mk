@@ -62,8 +62,8 @@ suite-before-merge: suite-integration suite-model chart suite-e2e suite-agents s
 	./test/guards/run.sh --sample
 
 ##   integration    Unit tests and the packages' tests that need root, such as csi-sanity, with the race
-##                  detector, which would make the model ten times slower: that is left out. 30 min.
-##                  Needs loop devices and a C compiler.
+##                  detector. It leaves out the model, which the detector makes ten times slower.
+##                  30 min. Needs loop devices and a C compiler.
 ##                  PKGS=./pkg/x TESTFLAGS="-run TestX".
 suite-integration: $(RIG) $(BIN)/gotestsum race mkfs
 	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 2h $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(patsubst %,-e '/test/suites/%$$',model $(SUITES)))
