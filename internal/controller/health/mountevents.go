@@ -30,10 +30,13 @@ const (
 	slowMountFactor = 12
 )
 
+// beforeCode precedes the driver's status code, in an error of gRPC or of our own attacher.
+const beforeCode = `(code = |calling \S*ControllerPublishVolume: )`
+
 // Kubernetes shows the cause of a failed mount only in the event's message.
 var (
-	answerOfDriver = regexp.MustCompile(`rpc error: code = `)
-	stillAtWork    = regexp.MustCompile(`code = (DeadlineExceeded|Canceled|Aborted)|context deadline exceeded`)
+	answerOfDriver = regexp.MustCompile(beforeCode)
+	stillAtWork    = regexp.MustCompile(beforeCode + `(DeadlineExceeded|Canceled|Aborted)|context deadline exceeded`)
 	noPlugin       = regexp.MustCompile(`not found in the list of registered CSI drivers|code = Unavailable desc = connection error`)
 )
 

@@ -4,12 +4,14 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -212,6 +214,11 @@ func TestReportFromBeforeTheMountCountsWithFailingMounts(t *testing.T) {
 	}
 }
 
+// ownAttacherError is an answer of the driver as pkg/attach reports it.
+func ownAttacherError(code codes.Code) string {
+	return (&csiclient.CallError{Method: "ControllerPublishVolume", Code: code, Message: "busy"}).Error()
+}
+
 func TestAttachCountsAsAFailingMountOnlyWhileTheDriverRefusesIt(t *testing.T) {
 	const prefix = `AttachVolume.Attach failed for volume "pv" : `
 	refused := storagev1.VolumeAttachmentStatus{AttachError: &storagev1.VolumeError{Message: "no such host"}}
@@ -221,11 +228,13 @@ func TestAttachCountsAsAFailingMountOnlyWhileTheDriverRefusesIt(t *testing.T) {
 		attachment storagev1.VolumeAttachmentStatus
 		fails      bool
 	}{
-		"refused":                   {prefix + "rpc error: code = NotFound desc = no such host", refused, true},
-		"attached since":            {prefix + "rpc error: code = NotFound desc = no such host", storagev1.VolumeAttachmentStatus{Attached: true}, false},
-		"no attacher answers":       {prefix + "timed out waiting for external-attacher of d CSI driver to attach volume vol", refused, false},
-		"the call is still running": {prefix + "rpc error: code = DeadlineExceeded desc = context deadline exceeded", refused, false},
-		"attached to another node":  {`Multi-Attach error for volume "pv" Volume is already exclusively attached to one node`, refused, false},
+		"refused":                        {prefix + "rpc error: code = NotFound desc = no such host", refused, true},
+		"attached since":                 {prefix + "rpc error: code = NotFound desc = no such host", storagev1.VolumeAttachmentStatus{Attached: true}, false},
+		"no attacher answers":            {prefix + "timed out waiting for external-attacher of d CSI driver to attach volume vol", refused, false},
+		"the call is still running":      {prefix + "rpc error: code = DeadlineExceeded desc = context deadline exceeded", refused, false},
+		"refused through our attacher":   {prefix + ownAttacherError(codes.NotFound), refused, true},
+		"our attacher's call is pending": {prefix + ownAttacherError(codes.Aborted), refused, false},
+		"attached to another node":       {`Multi-Attach error for volume "pv" Volume is already exclusively attached to one node`, refused, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			pod := waitingPod("p", "pv")
@@ -255,6 +264,7 @@ func TestOnlyAnAnswerOfTheDriverDatesTheLastAttemptToAttach(t *testing.T) {
 		tried time.Duration
 	}{
 		"an old answer":               {storagev1.VolumeError{Message: answer, Time: at(time.Second)}, time.Second},
+		"one through our attacher":    {storagev1.VolumeError{Message: ownAttacherError(codes.Internal), Time: at(time.Second)}, time.Second},
 		"an answer after the event":   {storagev1.VolumeError{Message: answer, Time: at(time.Hour)}, lastEvent},
 		"an answer without a time":    {storagev1.VolumeError{Message: answer}, lastEvent},
 		"an error that is still true": {storagev1.VolumeError{Message: "the node is fenced", Time: at(time.Second)}, lastEvent},
