@@ -29,6 +29,15 @@ func maySwitchOff(state nodestate.State) bool {
 // needsMachineOff reports whether the node's pods can leave only once its machine has been switched off.
 func (n *nodePlan) needsMachineOff() bool { return slices.ContainsFunc(n.fences, isMachineFence) }
 
+// findOldestFence returns when the oldest storage fence that is recorded on the node's attachments began, or zero.
+func (n *nodePlan) findOldestFence() (began time.Time) {
+	for _, va := range n.attachments {
+		record, _, _ := volume.FenceRecordOf(va) // zero if there is none, or if it is unreadable and so is left alone
+		began = move.Earlier(began, record.Time.Time)
+	}
+	return began
+}
+
 // isFoundOff reports whether the machine fence has only to verify that the machine is off.
 func (n *nodePlan) isFoundOff() bool { return n.needsMachineOff() && n.state.ReadsOff }
 

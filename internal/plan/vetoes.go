@@ -107,7 +107,12 @@ func checkNetworkVeto(_ situation, m *plannedMove) move.Findings {
 // checkOrdinals delays a move while one of its pods might get no successor.
 func checkOrdinals(s situation, m *plannedMove) move.Findings {
 	for _, p := range m.pods {
-		if wait := s.reader().CheckOrdinals(p.pod, s.describeFailure(m.node.name, m.cause)); wait.Reason != "" {
+		failure := s.describeFailure(m.node.name, m.cause)
+		if p.way == move.BehindFence && !m.node.needsMachineOff() {
+			failure.OldestFence = m.node.oldestFence
+		}
+
+		if wait := s.reader().CheckOrdinals(p.pod, failure); wait.Reason != "" {
 			return move.Findings{wait}
 		}
 	}

@@ -23,6 +23,8 @@ const (
 	// probesShowWithin is how long the readiness probes of the other members may take to show that their quorum is lost.
 	// With Kubernetes' defaults they take 30 s.
 	probesShowWithin = time.Minute
+	// slowFence is the time after which a fence counts as slow. A default probe can turn a pod unready in that time.
+	slowFence = 30 * time.Second
 	// failureShowsWithin is how much later than a pod's peers ha-sidecar may learn of its failure.
 	failureShowsWithin = 3 * time.Minute
 )
@@ -186,26 +188,40 @@ func (r Reader) CheckOrdinals(pod *v1.Pod, failure Failure) Finding {
 	return r.awaitProbes(set, pod, failure)
 }
 
-// awaitProbes keeps a pod while the probes of the first ordinal may yet show that its StatefulSet has lost a quorum.
+// awaitProbes keeps a pod while the probes of the first ordinal may yet show that its StatefulSet has lost a quorum,
+// before the pod has a successor.
 func (r Reader) awaitProbes(set *appsv1.StatefulSet, pod *v1.Pod, failure Failure) Finding {
 	first, end := ordinalsOf(set)
-	working := r.countWorking(set, pod, failure)
-	until := failure.ConfirmedAt.Add(probesShowWithin)
+	if 2*r.countWorking(set, pod, failure) > end-first {
+		return Finding{}
+	}
 
+	until := failure.ConfirmedAt.Add(probesShowWithin)
 	f := Finding{Reason: NoSuccessor, Remedy: "if node " + pod.Spec.NodeName + " has failed, repair the node; with podManagementPolicy: Parallel, no pod waits for another"}
 	risk := ". If that makes pod " + memberName(set, first).String() + " unready, the StatefulSet would create no successor"
 
 	switch {
-	case 2*working <= end-first && failure.MayStillRun:
+	case failure.MayStillRun:
 		// Pods that still run keep the quorum, so no probe can show that the fence would end it.
 		f.Detail = "pod " + PodName(pod) + " stays until Kubernetes evicts it, because it may still run, and a fence would leave at least half of its StatefulSet down" + risk
-	case 2*working <= end-first && failure.Now.Before(until):
+	case failure.Now.Before(until):
 		f.Until = until
 		f.Detail = "pod " + PodName(pod) + " stays until " + text.Time(until) + ", because at least half of its StatefulSet is down" + risk
+	case failure.hasSlowFence():
+		// A fence is never taken back, so the pod would be deleted even if the quorum were lost while it takes its time.
+		f.Detail = "pod " + PodName(pod) + " stays until the slow fence of another volume on its node has ended, because at least half of its StatefulSet is down" + risk
 	default:
 		return Finding{}
 	}
 	return f
+}
+
+func (f Failure) hasSlowFence() bool {
+	if f.OldestFence == nil {
+		return false
+	}
+	began := f.OldestFence()
+	return !began.IsZero() && f.Now.Sub(began) >= slowFence
 }
 
 // replacesWith reports whether another member of a failed pod's StatefulSet, which may be nil, gets a successor too.

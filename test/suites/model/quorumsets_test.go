@@ -212,3 +212,60 @@ func TestMajorityOfASetThatStillRunsOutlastsThreeMinutesWithoutItsKubelet(t *tes
 		}
 	}
 }
+
+// failFencesOfARunningNode has the pods of n1 run without their kubelet, and lets the fence of a neighbour fail.
+func failFencesOfARunningNode(t *testing.T, members []string, scenario func(w *world)) {
+	t.Helper()
+	add := func(w *world) {
+		w.addPeers("db-peers", members...)
+		w.addWorkload("db-neighbour", "n1", blockDriver)
+	}
+
+	play(t, withOnly("detach", add), func(w *world) {
+		w.spreadRenewals()
+		w.run(time.Minute)
+		w.do(func() { w.attacher.fails = true })
+		w.each(hangKubelet, "n1")
+		w.run(150 * time.Second)
+		scenario(w)
+	})
+}
+
+func TestMajorityOfASetAwaitsTheSlowFenceOfANeighbour(t *testing.T) {
+	for name, members := range map[string][]string{
+		"one of two":    {"n0", "n1"},
+		"two of three":  {"n0", "n1", "n1"},
+		"three of five": {"n0", "n1", "n1", "n1", "n2"},
+	} {
+		t.Run(name+", and the machine stops meanwhile", func(t *testing.T) {
+			failFencesOfARunningNode(t, members, func(w *world) {
+				w.each(w.unplug, "n1")
+				w.run(45 * time.Second)
+				w.do(func() { w.attacher = attacher{} })
+				w.run(30 * time.Second)
+				w.each(w.powerOn, "n1")
+				w.await("all pods are Ready again", 2*time.Minute, w.allAreReady)
+			})
+		})
+
+		t.Run(name+", and moves once that has ended", func(t *testing.T) {
+			failFencesOfARunningNode(t, members, func(w *world) {
+				w.do(func() { w.attacher = attacher{} })
+				w.await("the member runs elsewhere", time.Minute, func() bool {
+					pod := w.podOf("db-peers-1")
+					return pod != nil && pod.Spec.NodeName != "n1" && w.isReady("db-peers-1")
+				})
+			})
+		})
+	}
+}
+
+func TestMinorityOfASetDoesNotAwaitTheSlowFenceOfANeighbour(t *testing.T) {
+	failFencesOfARunningNode(t, []string{"n0", "n1", "n2"}, func(w *world) {
+		w.do(func() {
+			if w.attachments["db-peers-1"].DeletionTimestamp == nil {
+				t.Error("the member's fence has not begun")
+			}
+		})
+	})
+}
