@@ -97,7 +97,7 @@ type MountErrors struct {
 	// TimedOut is true if a call to the driver for any of the pod's volumes has timed out. That call may still be
 	// checking or creating a filesystem, whatever the driver has answered since.
 	TimedOut bool
-	// NoPlugin is true if the latest attempt has not reached the driver's node plugin.
+	// NoPlugin is true if the latest attempt has not reached the driver's plugin.
 	NoPlugin bool
 }
 

@@ -37,7 +37,7 @@ const beforeCode = `(code = |calling \S*ControllerPublishVolume: )`
 var (
 	answerOfDriver = regexp.MustCompile(beforeCode)
 	stillAtWork    = regexp.MustCompile(beforeCode + `(DeadlineExceeded|Canceled|Aborted)|context deadline exceeded`)
-	noPlugin       = regexp.MustCompile(`not found in the list of registered CSI drivers|code = Unavailable desc = connection error`)
+	noPlugin       = regexp.MustCompile(`not found in the list of registered CSI drivers|code = Unavailable desc = connection error|ControllerPublishVolume: Unavailable`)
 )
 
 // reasonsAfterMount are those of the events that the kubelet sends only once a pod has all its volumes.

@@ -282,6 +282,23 @@ func TestOnlyAnAnswerOfTheDriverDatesTheLastAttemptToAttach(t *testing.T) {
 	}
 }
 
+func TestAttachThatDoesNotReachTheDriverSaysNothingOfTheNode(t *testing.T) {
+	for message, noPlugin := range map[string]bool{
+		"rpc error: code = Unavailable desc = connection error": true,
+		ownAttacherError(codes.Unavailable):                     true,
+		ownAttacherError(codes.NotFound):                        false,
+	} {
+		pod := waitingPod("p", "pv")
+		event := failedMount(pod, "a", `AttachVolume.Attach failed for volume "pv" : `+message, 0, 2*time.Minute)
+		event.Reason = reasonFailedAttach
+
+		_, errs := lastingMountError([]v1.Event{*event}, mountWait{uid: pod.UID, pv: "pv"}, &storagev1.VolumeError{Message: message}, time.Second)
+		if errs.NoPlugin != noPlugin {
+			t.Errorf("%s: NoPlugin is %t", message, errs.NoPlugin)
+		}
+	}
+}
+
 func TestVolumesOfAPodShareOneReadOfItsEvents(t *testing.T) {
 	pod := waitingPod("p", "pv")
 	objects := returnedToFailedNode(failedMount(pod, "a", mountError, 0, time.Second))
