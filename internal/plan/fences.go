@@ -2,6 +2,7 @@ package plan
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -29,13 +30,26 @@ func maySwitchOff(state nodestate.State) bool {
 // needsMachineOff reports whether the node's pods can leave only once its machine has been switched off.
 func (n *nodePlan) needsMachineOff() bool { return slices.ContainsFunc(n.fences, isMachineFence) }
 
-// findOldestFence returns when the oldest storage fence that is recorded on the node's attachments began, or zero.
-func (n *nodePlan) findOldestFence() (began time.Time) {
-	for _, va := range n.attachments {
+// findOldestFence returns the node's oldest storage fence for which a pod still waits, or zero values. A record can
+// outlast its fence, for example while a finalizer keeps the deleted pod.
+func (n *nodePlan) findOldestFence(c *clusterView) (pv string, began time.Time) {
+	waits := func(p *podView) bool { return !move.IsForced(p.pod) }
+
+	for _, name := range slices.Sorted(maps.Keys(n.attachments)) {
+		va := n.attachments[name]
 		record, _, _ := volume.FenceRecordOf(va) // zero if there is none, or if it is unreadable and so is left alone
-		began = move.Earlier(began, record.Time.Time)
+		if record.Node != n.name || !slices.ContainsFunc(n.users[name], waits) {
+			continue
+		}
+		if acknowledged := n.fenceOf(c.Volumes[name]).Acknowledged; acknowledged != nil && acknowledged(va) {
+			continue
+		}
+
+		if pv == "" || record.Time.Time.Before(began) {
+			pv, began = name, record.Time.Time
+		}
 	}
-	return began
+	return pv, began
 }
 
 // isFoundOff reports whether the machine fence has only to verify that the machine is off.

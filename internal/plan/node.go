@@ -46,7 +46,7 @@ type nodePlan struct {
 	users       map[string][]*podView
 	attachments map[string]*storagev1.VolumeAttachment
 	// oldestFence is findOldestFence, called at most once.
-	oldestFence func() time.Time
+	oldestFence func() (pv string, began time.Time)
 	// vetoes are those of the node's pods. cutsOff is the one that keeps all pods from a fence of the whole node, or zero.
 	vetoes  []move.Veto
 	cutsOff move.Finding
@@ -79,7 +79,7 @@ func newNodePlan(c *clusterView, name string, state nodestate.State, fences []vo
 		pods: c.podsOn(name), users: map[string][]*podView{}, attachments: c.attachmentsOn(name),
 		closures: map[volume.Handle]*closure{}, latest: map[string]*plannedMove{},
 	}
-	n.oldestFence = sync.OnceValue(n.findOldestFence)
+	n.oldestFence = sync.OnceValues(func() (string, time.Time) { return n.findOldestFence(c) })
 
 	// First, which pod uses which volume. A VM's pod also writes the disks of the pods that it owns.
 	n.joinOwnedPods(c)

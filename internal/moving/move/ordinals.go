@@ -23,8 +23,8 @@ const (
 	// probesShowWithin is how long the readiness probes of the other members may take to show that their quorum is lost.
 	// With Kubernetes' defaults they take 30 s.
 	probesShowWithin = time.Minute
-	// slowFence is the time after which a fence counts as slow. A default probe can turn a pod unready in that time.
-	slowFence = 30 * time.Second
+	// slowFenceAfter is the time after which a fence counts as slow. A default probe can turn a pod unready in that time.
+	slowFenceAfter = 30 * time.Second
 	// failureShowsWithin is how much later than a pod's peers ha-sidecar may learn of its failure.
 	failureShowsWithin = 3 * time.Minute
 )
@@ -207,21 +207,26 @@ func (r Reader) awaitProbes(set *appsv1.StatefulSet, pod *v1.Pod, failure Failur
 	case failure.Now.Before(until):
 		f.Until = until
 		f.Detail = "pod " + PodName(pod) + " stays until " + text.Time(until) + ", because at least half of its StatefulSet is down" + risk
-	case failure.hasSlowFence():
+	case failure.slowFence() != "":
 		// A fence is never taken back, so the pod would be deleted even if the quorum were lost while it takes its time.
-		f.Detail = "pod " + PodName(pod) + " stays until the slow fence of another volume on its node has ended, because at least half of its StatefulSet is down" + risk
+		slow := "the fence of volume " + failure.slowFence()
+		f.Detail = "pod " + PodName(pod) + " stays until " + slow + " has ended or Kubernetes evicts the pod, because its own fence may be as slow, and at least half of its StatefulSet is down" + risk
+		f.Remedy = "find out why " + slow + " does not end: read the events of that volume's pods, and the log of its driver"
 	default:
 		return Finding{}
 	}
 	return f
 }
 
-func (f Failure) hasSlowFence() bool {
+// slowFence returns the PersistentVolume whose fence on the failed node is slow, or "".
+func (f Failure) slowFence() string {
 	if f.OldestFence == nil {
-		return false
+		return ""
 	}
-	began := f.OldestFence()
-	return !began.IsZero() && f.Now.Sub(began) >= slowFence
+	if pv, began := f.OldestFence(); f.Now.Sub(began) >= slowFenceAfter {
+		return pv
+	}
+	return ""
 }
 
 // replacesWith reports whether another member of a failed pod's StatefulSet, which may be nil, gets a successor too.

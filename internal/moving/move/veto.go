@@ -32,9 +32,9 @@ type Failure struct {
 	Since, ConfirmedAt, Now time.Time
 	// MayStillRun is true if the machine shows life, so that its pods may still serve their peers.
 	MayStillRun bool
-	// OldestFence returns when the node's oldest unfinished storage fence began, or zero. It is nil for a pod that needs
-	// no such fence.
-	OldestFence func() time.Time
+	// OldestFence returns the node's oldest storage fence for which a pod still waits, or zero values. It is nil for a pod
+	// that needs no storage fence.
+	OldestFence func() (pv string, began time.Time)
 	// IsUp reports whether another node works.
 	IsUp func(node string) bool
 	// HasLostVolume reports whether a volume of a pod on any node is reported to fail. It may be nil.

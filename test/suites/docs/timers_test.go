@@ -172,7 +172,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"release timeout":      {health.UnmountTimeout, health.NotReadyUnmountTimeout},
 		"hold-off":             {flag("hold-off")},
 		"probe wait":           {in("internal/moving/move/ordinals", "probesShowWithin")},
-		"slow fence":           {in("internal/moving/move/ordinals", "slowFence")},
+		"slow fence":           {in("internal/moving/move/ordinals", "slowFenceAfter")},
 		"eviction deadline":    {flag("evict-deadline")},
 		"eviction grace":       {flag("evict-grace-max")},
 		"unmount grace":        {in(planner+"leftover", "IdleGrace"), in(planner+"leftover", "flushGrace")},

@@ -7,6 +7,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -250,11 +251,9 @@ func TestMajorityOfASetAwaitsTheSlowFenceOfANeighbour(t *testing.T) {
 
 		t.Run(name+", and moves once that has ended", func(t *testing.T) {
 			failFencesOfARunningNode(t, members, func(w *world) {
+				w.wantMention(w.outageOf("db-peers-1"), "the fence of volume db-neighbour")
 				w.do(func() { w.attacher = attacher{} })
-				w.await("the member runs elsewhere", time.Minute, func() bool {
-					pod := w.podOf("db-peers-1")
-					return pod != nil && pod.Spec.NodeName != "n1" && w.isReady("db-peers-1")
-				})
+				w.await("the member runs elsewhere", time.Minute, func() bool { return w.isReadyOutside("db-peers-1", "n1") })
 			})
 		})
 	}
@@ -268,4 +267,31 @@ func TestMinorityOfASetDoesNotAwaitTheSlowFenceOfANeighbour(t *testing.T) {
 			}
 		})
 	})
+}
+
+func TestHalfOfASetDoesNotAwaitTheFinalizerOfANeighbour(t *testing.T) {
+	add := func(w *world) {
+		w.addReplicas("db-set", "n0", "n1")
+		w.inNamespace("tenant", func() { w.addWorkload("db-neighbour", "n1", blockDriver) })
+	}
+
+	bySidecar := withOnly("network", add)
+	bySidecar.storageFence = classfence.Detach
+
+	for name, s := range map[string]setup{"detach": withOnly("detach", add), "both": withOnly("both, by the Lease", add), "sidecar": bySidecar} {
+		t.Run(name, func(t *testing.T) {
+			play(t, s, func(w *world) {
+				w.spreadRenewals()
+				w.do(func() { w.setFinalizers("db-neighbour", usersFinalizer) })
+				w.each(isolate, "n1")
+				w.await("the member runs elsewhere", 150*time.Second, func() bool { return w.isReadyOutside("db-set-1", "n1") })
+				w.wantSwitched()
+			})
+		})
+	}
+}
+
+func (w *world) isReadyOutside(workload, node string) bool {
+	pod := w.podOf(workload)
+	return pod != nil && pod.Spec.NodeName != node && w.isReady(workload)
 }
