@@ -46,7 +46,8 @@ func (n *nodePlan) findOldestFence(c *clusterView) (pv string, began time.Time) 
 		}
 
 		if pv == "" || record.Time.Time.Before(began) {
-			pv, began = name, record.Time.Time
+			pv = name
+			began = record.Time.Time
 		}
 	}
 	return pv, began
