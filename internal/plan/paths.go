@@ -42,7 +42,7 @@ func failuresWith(own move.Storage, byStorage map[move.Storage][]failure) []fail
 
 	together := slices.Clone(byStorage[own])
 	for storage, failures := range byStorage {
-		if storage == own || storage.Driver != own.Driver || first.IsZero() {
+		if storage == own || !storage.MayBeOneSystemWith(own) || first.IsZero() {
 			continue
 		}
 		for _, f := range failures {

@@ -20,13 +20,15 @@ func checkPauses(s situation, m *plannedMove) (findings move.Findings) {
 	}
 
 	for _, vol := range m.volumes {
-		if name := s.drivers.DriverOf(vol.key.Handle); s.CSIDrivers[name] == nil {
+		name := s.drivers.DriverOf(vol.key.Handle)
+		switch driver := s.CSIDrivers[name]; {
+		case driver != nil:
+			findings = findings.With(checkPause("CSIDriver", driver))
+		case s.attaches(name): // The kubelet's NFS plugin needs no such object.
 			findings = findings.With(move.Findings{{
 				Reason: move.InconsistentObjects, Remedy: "create it",
 				Detail: "there is no CSIDriver object " + name + ", so it is not known whether volumes are attached or a pause is set",
 			}})
-		} else {
-			findings = findings.With(checkPause("CSIDriver", s.CSIDrivers[name]))
 		}
 	}
 

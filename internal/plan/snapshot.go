@@ -45,4 +45,6 @@ type Objects interface {
 	// VolumesWith returns the PersistentVolumes of a handle, sorted by name.
 	VolumesWith(volume.Handle) []*v1.PersistentVolume
 	AllVolumes() []*v1.PersistentVolume
+	// HasNFSVolumes reports whether the cluster has a bound nfs: PersistentVolume.
+	HasNFSVolumes() bool
 }

@@ -11,6 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
@@ -49,7 +50,7 @@ func newClusterCommand() *cobra.Command {
 
 func (o *Options) addClusterFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&o.Failover.Mode, "failover-mode", o.Failover.Mode, "off, observe (only report) or enforce (move pods)")
-	fs.StringSliceVar(&o.Cluster.Drivers, "drivers", o.Cluster.Drivers, "names of the CSI drivers whose pods are moved; empty: all")
+	fs.StringSliceVar(&o.Cluster.Drivers, "drivers", o.Cluster.Drivers, "names of the CSI drivers whose pods are moved, and kubernetes.io/nfs for nfs: volumes; empty: all")
 	fs.StringSliceVar(&o.Cluster.ClassFences, "class-fences", o.Cluster.ClassFences, "CLASS=detach|network|none,... in place of the annotation ha-sidecar.io/fence")
 	fs.StringVar(&o.HTTPEndpoint, "http-endpoint", o.HTTPEndpoint, "address for probes, metrics and debug pages, such as :8080")
 }
@@ -67,8 +68,8 @@ func (o *Options) validateCluster(errs *flagErrors) {
 	_, err := classfence.ParseFlag(o.Cluster.ClassFences)
 	errs.addIf(err != nil, "--class-fences: %w", err)
 	for _, name := range o.Cluster.driverNames() {
-		errs.addIf(len(validation.IsDNS1123Subdomain(strings.ToLower(name))) > 0,
-			"--drivers: %q is not the name of a driver; take the names from kubectl get csidrivers, or omit the flag for all", name)
+		isValid := strings.EqualFold(name, kube.NFSDriver) || len(validation.IsDNS1123Subdomain(strings.ToLower(name))) == 0
+		errs.addIf(!isValid, "--drivers: %q is not the name of a driver; take the names from kubectl get csidrivers, write %s for nfs: volumes, or omit the flag for all", name, kube.NFSDriver)
 	}
 }
 

@@ -164,7 +164,7 @@ var Drivers = []Driver{
 		Title: "TopoLVM, OpenEBS LVM and ZFS", Names: []string{"topolvm", "local.csi.openebs.io", "zfs.csi.openebs.io"}, Fence: NoFence, Local: true,
 		Unpublish: "keeps each volume on the disks of one node",
 	},
-	{Title: "NFS, SMB", Names: []string{"nfs.csi.k8s.io", "smb.csi.k8s.io"}, Fence: NoFence, Unpublish: noAttachments},
+	{Title: "NFS, SMB", Names: []string{"nfs.csi.k8s.io", "smb.csi.k8s.io", "kubernetes.io/nfs"}, Fence: NoFence, Unpublish: noAttachments},
 }
 
 var unknownDriver = Driver{

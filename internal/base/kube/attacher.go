@@ -9,9 +9,13 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// AttachRequired reports whether a driver's volumes have VolumeAttachments. They do if it has no CSIDriver.
-func AttachRequired(driver *storagev1.CSIDriver) bool {
-	return driver == nil || ptr.Deref(driver.Spec.AttachRequired, true)
+// AttachRequired reports whether a driver's volumes have VolumeAttachments. object is nil if the driver has no CSIDriver,
+// and those of a CSI driver then have them.
+func AttachRequired(driver string, object *storagev1.CSIDriver) bool {
+	if object == nil {
+		return driver != NFSDriver
+	}
+	return ptr.Deref(object.Spec.AttachRequired, true)
 }
 
 // IsAttacher reports whether a container seems to be a csi-attacher.

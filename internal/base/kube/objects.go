@@ -29,6 +29,18 @@ func RunsDriver(csiNode *storagev1.CSINode, selects func(driver string) bool) bo
 	return csiNode != nil && slices.ContainsFunc(csiNode.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return selects(d.Name) })
 }
 
+// CanMount reports whether a node has the plugin for a driver's volumes. csiNode may be nil.
+func CanMount(csiNode *storagev1.CSINode, driver string) bool {
+	return driver == NFSDriver || RunsDriver(csiNode, volume.OneDriver(driver).Has)
+}
+
+// CanMountAny reports whether a node has the plugin of any selected driver. Each kubelet has that for nfs: volumes, which
+// counts only if the cluster has some.
+func CanMountAny(csiNode *storagev1.CSINode, drivers volume.Drivers, hasNFSVolumes bool) bool {
+	servesNFS := hasNFSVolumes && drivers.Has(NFSDriver)
+	return servesNFS || RunsDriver(csiNode, drivers.Has)
+}
+
 // MeansNo reports whether the value of an annotation that takes a free-form reason is a way to say no.
 func MeansNo(value string) bool {
 	return slices.Contains(
@@ -61,6 +73,15 @@ func ClaimNames(pod *v1.Pod) map[string]string {
 		}
 	}
 	return claims
+}
+
+// ByUID returns pods by their UIDs.
+func ByUID(pods []*v1.Pod) map[types.UID]*v1.Pod {
+	byUID := make(map[types.UID]*v1.Pod, len(pods))
+	for _, pod := range pods {
+		byUID[pod.UID] = pod
+	}
+	return byUID
 }
 
 // Finished reports whether a pod is in a terminal phase.
@@ -107,12 +128,16 @@ func IsMirror(pod *v1.Pod) bool {
 }
 
 // CSISource returns the CSI source of a PersistentVolume, translated if it is of an in-tree plugin that a
-// driver has replaced, or nil. The result is read-only. The annotation pv.kubernetes.io/migrated-to is of no
-// use here: only provisioned volumes get it.
+// driver has replaced, or an nfs: volume. For any other it returns nil. The result is read-only. The annotation
+// pv.kubernetes.io/migrated-to is of no use here: only provisioned volumes get it.
 func CSISource(pv *v1.PersistentVolume) *v1.CSIPersistentVolumeSource {
 	if pv == nil {
 		return nil
 	}
+	if pv.Spec.NFS != nil {
+		return nfsSource(pv)
+	}
+
 	translated, err := csirequest.Translate(pv)
 	if err != nil {
 		return nil // the kubelet cannot mount it either

@@ -42,7 +42,7 @@ func (t *test) gather(ctx context.Context, node *v1.Node) error {
 	if err != nil {
 		return err
 	}
-	if kube.CSISource(pv) == nil {
+	if source := kube.CSISource(pv); source == nil || source.Driver == kube.NFSDriver {
 		return errors.New("the claim has no volume of a CSI driver")
 	}
 	t.seen.sort = classfence.SortOf(pv)

@@ -28,7 +28,7 @@ func (p *planner) checkClasses() {
 	for _, class := range p.classes {
 		driver := classfence.DriverOf(class)
 		withoutFence := staysWithoutFence
-		if !kube.AttachRequired(p.csiDrivers[driver]) {
+		if !kube.AttachRequired(driver, p.csiDrivers[driver]) {
 			withoutFence += " Kubernetes replaces the pods of a Deployment or a Job after about 6 minutes, unless the claim is ReadWriteOncePod. " +
 				"In enforce, ha-sidecar prevents that while the machine answers. A machine that is only cut off from the cluster can still be a second writer."
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -127,7 +128,8 @@ func mayShareBlock(a, b *v1.PersistentVolume) bool {
 	}
 
 	cluster := first.VolumeAttributes[volume.ClusterParameter]
-	return first.Driver == second.Driver || cluster != "" && cluster == second.VolumeAttributes[volume.ClusterParameter]
+	isOneCephCluster := cluster != "" && cluster == second.VolumeAttributes[volume.ClusterParameter]
+	return isOneCephCluster || move.StorageOf(a).MayBeOneSystemWith(move.StorageOf(b))
 }
 
 // usesStorageOf reports whether a container runs on the node with a volume of the same driver and storage cluster.
@@ -139,7 +141,7 @@ func (m *Monitor) usesStorageOf(pv *v1.PersistentVolume, node string) bool {
 	return slices.ContainsFunc(m.volumesOfPods(node, runs), func(other *v1.PersistentVolume) bool {
 		a := kube.CSISource(pv)
 		b := kube.CSISource(other)
-		return a.Driver == b.Driver && a.VolumeAttributes[volume.ClusterParameter] == b.VolumeAttributes[volume.ClusterParameter]
+		return move.StorageOf(pv).MayBeOneSystemWith(move.StorageOf(other)) && a.VolumeAttributes[volume.ClusterParameter] == b.VolumeAttributes[volume.ClusterParameter]
 	})
 }
 

@@ -26,6 +26,8 @@ type listers struct {
 	podsByClaim kube.Index[v1.Pod]
 	podsByNode  kube.Index[v1.Pod]
 	vasByVolume kube.Index[storagev1.VolumeAttachment]
+
+	hasNFSVolumes func() bool
 }
 
 func newListers(caches informers.SharedInformerFactory) (listers, error) {
@@ -34,6 +36,7 @@ func newListers(caches informers.SharedInformerFactory) (listers, error) {
 	podsByClaim, errClaims := kube.PodsByClaim(core.Pods().Informer())
 	podsByNode, errNodes := kube.PodsByNode(core.Pods().Informer())
 	vasByVolume, errVolumes := kube.AttachmentsBySource(storage.VolumeAttachments().Informer())
+	hasNFSVolumes, errNFS := kube.HasNFSVolumes(core.PersistentVolumes().Informer())
 
 	return listers{
 		pvs:      core.PersistentVolumes().Lister(),
@@ -46,7 +49,9 @@ func newListers(caches informers.SharedInformerFactory) (listers, error) {
 		podsByClaim: podsByClaim,
 		podsByNode:  podsByNode,
 		vasByVolume: vasByVolume,
-	}, errors.Join(errClaims, errNodes, errVolumes)
+
+		hasNFSVolumes: hasNFSVolumes,
+	}, errors.Join(errClaims, errNodes, errVolumes, errNFS)
 }
 
 func (l *listers) claim(namespace, name string) *v1.PersistentVolumeClaim {

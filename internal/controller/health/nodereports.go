@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -13,6 +14,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
 	"k8s.io/utils/ptr"
@@ -105,6 +107,8 @@ func reportOf(driver string, csiNode *storagev1.CSINode) (volume.NodeReport, err
 }
 
 func (m *Monitor) reportReadings(report volume.NodeReport, node string, now time.Time) (readings []volume.Reading) {
+	pods := sync.OnceValue(func() map[types.UID]*v1.Pod { return kube.ByUID(m.listers.podsByNode(node)) })
+
 	for _, r := range report.Volumes {
 		var conditions []volume.Condition
 		if r.Condition != nil {
@@ -115,13 +119,24 @@ func (m *Monitor) reportReadings(report volume.NodeReport, node string, now time
 		}
 
 		for _, handle := range r.Handles {
+			if mount, isNFS := kube.ParseNFSMount(m.cfg.Drivers, handle); isNFS {
+				// A PersistentVolume may have the name of an inline volume, whose failure must not move its pods. The pod of a
+				// mount that has recovered may be gone.
+				pod := pods()[mount.Pod]
+				isOfVolume := pod != nil && mount.InlineSource(pod) == nil
+				if r.Condition != nil && !isOfVolume {
+					continue
+				}
+				handle = mount.VolumeHandle(m.cfg.Drivers)
+			}
+
 			readings = append(readings, volume.Reading{
 				Key: volume.Key{Handle: handle, Node: node}, Source: volume.SourceNodeMonitor, Conditions: conditions, Started: now,
 				Spread: report.Interval.Duration + reportDelay,
 			})
 		}
 	}
-	return readings
+	return mergeReadings(readings)
 }
 
 // checkReports unconfirms reports that are no longer renewed: the node monitor has stopped, and the
@@ -241,8 +256,12 @@ func (m *Monitor) hasReport(csiNode *storagev1.CSINode) bool {
 // LacksNodeMonitors reports whether nodes run the driver, and no node monitor has ever reported on any node.
 func (m *Monitor) LacksNodeMonitors() bool {
 	csiNodes, _ := m.listers.csiNodes.List(labels.Everything()) // listers do not fail
-	runsDriver := func(csiNode *storagev1.CSINode) bool { return kube.RunsDriver(csiNode, m.cfg.Drivers.Has) }
-	return slices.ContainsFunc(csiNodes, runsDriver) && !slices.ContainsFunc(csiNodes, m.hasReport)
+	return slices.ContainsFunc(csiNodes, m.needsMonitor) && !slices.ContainsFunc(csiNodes, m.hasReport)
+}
+
+// needsMonitor reports whether a node can mount the drivers' volumes. csiNode may be nil.
+func (m *Monitor) needsMonitor(csiNode *storagev1.CSINode) bool {
+	return csiNode != nil && kube.CanMountAny(csiNode, m.cfg.Drivers, m.listers.hasNFSVolumes())
 }
 
 // Unmonitored says why no node monitor checks the volumes on a node with the driver, or returns "".
@@ -254,7 +273,7 @@ func (m *Monitor) Unmonitored(node string) string {
 // whyUnmonitored is empty if the node's monitor works or is not needed. An idle monitor writes nothing,
 // so its container's readiness serves as the heartbeat.
 func (m *Monitor) whyUnmonitored(csiNode *storagev1.CSINode, silent bool) string {
-	if !kube.RunsDriver(csiNode, m.cfg.Drivers.Has) {
+	if !m.needsMonitor(csiNode) {
 		return ""
 	}
 

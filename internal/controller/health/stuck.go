@@ -200,7 +200,7 @@ func (m *Monitor) shouldHaveLeft(key volume.Key, node *v1.Node, now time.Time) b
 // lacksPluginFor reports whether a kubelet reports that the plugin of a volume's driver is not registered.
 func (m *Monitor) lacksPluginFor(key volume.Key) bool {
 	csiNode, err := m.listers.csiNodes.Get(key.Node)
-	return err == nil && !kube.RunsDriver(csiNode, func(name string) bool { return name == m.cfg.Drivers.DriverOf(key.Handle) })
+	return err == nil && !kube.CanMount(csiNode, m.cfg.Drivers.DriverOf(key.Handle))
 }
 
 // readStuck confirms the volumes of a check, unless the live Node shows an unmount that the cache has missed.

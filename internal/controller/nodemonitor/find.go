@@ -14,8 +14,10 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -66,11 +68,13 @@ type volumeData struct {
 	Lifecycle storagev1.VolumeLifecycleMode `json:"volumeLifecycleMode"`
 }
 
-// Paths of CSI volumes within the kubelet's directory.
+// Paths of volumes within the kubelet's directory.
 const (
 	volumeDataFile = "vol_data.json"
 	csiPlugins     = "plugins/kubernetes.io/csi"
 	blockVolumes   = csiPlugins + "/volumeDevices"
+	// nfsVolumes is within the directory of a pod.
+	nfsVolumes = "volumes/kubernetes.io~nfs/"
 )
 
 // volumes finds the targets of the driver's volumes, omitting those that are not mounted.
@@ -123,7 +127,28 @@ func (h *host) volumes() (map[volume.Handle][]target, error) {
 	err = h.blockVolumes(found)
 	h.remember(found, foreign)
 	h.addReplaced(found, foreign)
+
+	// These are never fenced, and never mounted again under a running pod.
+	h.addNFSMounts(found, mounts)
 	return found, err
+}
+
+// addNFSMounts adds the shares that the kubelet has mounted itself, each pod's under a handle of its own. It reads only
+// the mount table, because a mount point hangs with its server.
+func (h *host) addNFSMounts(found map[volume.Handle][]target, mounts map[string]*mountinfo.Info) {
+	if !h.drivers.Has(kube.NFSDriver) {
+		return
+	}
+
+	podsDir := filepath.Join(h.kubeletDir, "pods") + "/"
+	for path, mount := range mounts {
+		inPods, isOfPod := strings.CutPrefix(path, podsDir)
+		pod, inPod, _ := strings.Cut(inPods, "/")
+		name, isShare := strings.CutPrefix(inPod, nfsVolumes)
+		if isOfPod && isShare && !strings.Contains(name, "/") {
+			found[kube.NFSMount{Name: name, Pod: types.UID(pod)}.Handle(h.drivers)] = []target{{path: path, mount: mount}}
+		}
+	}
 }
 
 // blockVolumes adds the raw block volumes to found.

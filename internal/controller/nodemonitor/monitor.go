@@ -81,7 +81,7 @@ func newMonitor(cfg Config, host hostInterface) (*Monitor, error) {
 	}
 	m := &Monitor{
 		cfg: cfg, metrics: metrics, host: host,
-		states:  newStates(cfg.Interval, cfg.Timeout),
+		states:  newStates(cfg.Drivers, cfg.Interval, cfg.Timeout),
 		results: make(chan result),
 		reports: newReporter(cfg, metrics, host),
 	}
@@ -130,7 +130,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 		volumes := m.states.report(now)
 		m.metrics.failing.Set(float64(countFailing(volumes)))
 		m.reports.set(volumes)
-		m.reports.addDisks(m.states.disks(m.cfg.Drivers))
+		m.reports.addDisks(m.states.disks())
 
 		// Collect the results of the checks until the next tick.
 		for waiting := true; waiting; {

@@ -135,7 +135,7 @@ func TestAVolumeIsMountedAgain(t *testing.T) {
 // The check began before the driver mounted again, so it knew of no container with the dead mount. The
 // kernel gives the new mount the old one's ID.
 func TestAResultFromBeforeARemountIsNoRecovery(t *testing.T) {
-	s, now := newStates(DefaultInterval, DefaultTimeout), time.Now()
+	s, now := newStates(volume.OneDriver(driver), DefaultInterval, DefaultTimeout), time.Now()
 	mount := func(minor int) {
 		s.update(map[volume.Handle][]target{"a": {{path: "/a", mount: &mountinfo.Info{ID: 7, Minor: minor}}}}, now)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -41,6 +42,7 @@ type volumeState struct {
 
 // states has the volumes of the node. It has no clock and no goroutine.
 type states struct {
+	drivers           volume.Drivers
 	interval, timeout time.Duration
 	volumes           map[volume.Handle]*volumeState
 	// inherited has the volumes that the previous process reported as failing, or whose previous mount failed,
@@ -50,11 +52,19 @@ type states struct {
 	leaving sets.Set[volume.Handle]
 }
 
-func newStates(interval, timeout time.Duration) *states {
+func newStates(drivers volume.Drivers, interval, timeout time.Duration) *states {
 	return &states{
-		interval: interval, timeout: timeout, volumes: map[volume.Handle]*volumeState{},
+		drivers: drivers, interval: interval, timeout: timeout, volumes: map[volume.Handle]*volumeState{},
 		inherited: sets.New[volume.Handle](), leaving: sets.New[volume.Handle](),
 	}
+}
+
+// volumeOf returns the handle that all mounts of a volume share. The next mount of an nfs: volume is another pod's.
+func (s *states) volumeOf(handle volume.Handle) volume.Handle {
+	if mount, isNFS := kube.ParseNFSMount(s.drivers, handle); isNFS {
+		return mount.VolumeHandle(s.drivers)
+	}
+	return handle
 }
 
 // inherit loads the failures of the previous process's report. The leader does not treat absence as a
@@ -66,7 +76,7 @@ func (s *states) inherit(report volume.NodeReport) {
 			if v.damage() != nil {
 				s.volumes[handle] = v
 			} else if r.Condition != nil {
-				s.inherited.Insert(handle)
+				s.inherited.Insert(s.volumeOf(handle))
 			}
 		}
 	}
@@ -115,7 +125,7 @@ func (s *states) update(found map[volume.Handle][]target, now time.Time) (unmoun
 // evict the next pod that uses the volume on this node, although its mount works.
 func (s *states) inheritFromMount(handle volume.Handle, ended *volumeState) {
 	if ended.condition != nil && ended.damage() == nil {
-		s.inherited.Insert(handle)
+		s.inherited.Insert(s.volumeOf(handle))
 	}
 }
 
@@ -184,7 +194,7 @@ func (s *states) changes(r result) bool {
 	if r.unknown || s.volumes[r.handle] != v {
 		return false
 	}
-	endsInherited := r.condition == nil && s.inherited.Has(r.handle)
+	endsInherited := r.condition == nil && s.inherited.Has(s.volumeOf(r.handle))
 	return v.conditionAfter(r.condition) != v.condition || endsInherited
 }
 
@@ -217,10 +227,10 @@ func (s *states) finish(r result, now time.Time) {
 
 	if r.condition == nil {
 		v.last = nil
-		if v.condition != nil || s.inherited.Has(r.handle) {
+		if v.condition != nil || s.inherited.Has(s.volumeOf(r.handle)) {
 			v.condition = nil
 			v.recoveredAt = now
-			s.inherited.Delete(r.handle)
+			s.inherited.Delete(s.volumeOf(r.handle))
 		}
 		return
 	}
@@ -259,10 +269,10 @@ func (v *volumeState) isOnDisk() bool {
 
 // disks returns the value of NodeReport.Disks. A PersistentVolume need not name its filesystem, and a node that has died
 // can no longer be asked.
-func (s *states) disks(drivers volume.Drivers) (ids []string) {
+func (s *states) disks() (ids []string) {
 	for handle, v := range s.volumes {
 		if v.isOnDisk() {
-			ids = append(ids, volume.DiskID(drivers.Split(handle)))
+			ids = append(ids, volume.DiskID(s.drivers.Split(handle)))
 		}
 	}
 	slices.Sort(ids)

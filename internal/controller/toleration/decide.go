@@ -62,7 +62,7 @@ func (c *Controller) shouldKeep(pod *v1.Pod, evidence volume.NodeEvidence) bool 
 // covers reports whether this process may keep a pod. ha-sidecar cluster also covers the volumes without a CSI driver.
 func (c *Controller) covers(pod *v1.Pod) bool {
 	return c.cfg.Enforces && slices.ContainsFunc(c.reader.VolumesOf(pod), func(pv *v1.PersistentVolume) bool {
-		if source := kube.CSISource(pv); source != nil {
+		if source := kube.CSISource(pv); source != nil && source.Driver != kube.NFSDriver {
 			return c.cfg.Drivers.Has(source.Driver)
 		}
 		return c.cfg.Drivers.IsCluster()

@@ -25,6 +25,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -111,10 +112,10 @@ func (c *Controller) reportDrivers(ctx context.Context, all []*storagev1.CSIDriv
 	}
 }
 
-// Unknown returns the names that none of the CSIDrivers has.
+// Unknown returns the names that none of the CSIDrivers has, apart from that for nfs: volumes.
 func Unknown(names []string, all []*storagev1.CSIDriver) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		return slices.ContainsFunc(all, func(driver *storagev1.CSIDriver) bool { return strings.EqualFold(driver.Name, name) })
+		return strings.EqualFold(name, kube.NFSDriver) || slices.ContainsFunc(all, func(driver *storagev1.CSIDriver) bool { return strings.EqualFold(driver.Name, name) })
 	})
 }
 

@@ -83,7 +83,7 @@ func CheckDetach(driver string, object *storagev1.CSIDriver) error {
 	if strings.Contains(driver, "/") {
 		return fmt.Errorf("provisioner %s is not a CSI driver", driver)
 	}
-	if !kube.AttachRequired(object) {
+	if !kube.AttachRequired(driver, object) {
 		return fmt.Errorf("driver %s has no VolumeAttachments (attachRequired is false)", driver)
 	}
 	return nil

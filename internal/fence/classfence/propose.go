@@ -14,7 +14,7 @@ import (
 func Propose(class *storagev1.StorageClass, object *storagev1.CSIDriver) (kind Kind, why string) {
 	driver := DriverOf(class)
 	known := catalog.DriverNamed(driver)
-	attaches := kube.AttachRequired(object)
+	attaches := kube.AttachRequired(driver, object)
 
 	switch err := CheckDetach(driver, object); {
 	case known.Fence == catalog.Network && attaches:

@@ -31,6 +31,14 @@ func (b *Budget) Domain() Domain {
 	return all
 }
 
+// mayFailWith reports whether one failure may hit a circuit and a storage. That of nodes hits all servers.
+func (c Circuit) mayFailWith(storage move.Storage) bool {
+	if !c.HasPaths {
+		return c.Driver == storage.Driver
+	}
+	return c.MayBeOneSystemWith(storage)
+}
+
 // anyDriver stands for the nodes of each driver, since all drivers count the same nodes.
 var anyDriver = NodesOf("any")
 
@@ -276,6 +284,9 @@ func (b *Budget) wordMassFailure(circuit Circuit) string {
 
 func (b *Budget) describeVolumes(circuit Circuit) string {
 	volumes := "volumes of driver " + circuit.Driver
+	if circuit.Server != "" {
+		volumes = "volumes of NFS server " + circuit.Server
+	}
 	if classes := b.pathsOf(circuit).Classes; len(classes) > 0 {
 		volumes += " (StorageClass " + text.Names(classes) + ")"
 	}

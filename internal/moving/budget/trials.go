@@ -139,8 +139,8 @@ func (b *Budget) pausedBy(t Trial) []Circuit {
 	tested := b.testedBy(t)
 	paused := slices.Clone(tested)
 	for circuit, breaker := range b.ledger.Breakers {
-		isOfDriver := slices.ContainsFunc(tested, func(other Circuit) bool { return other.Driver == circuit.Driver })
-		if isOfDriver && circuit.HasPaths && breaker.Trials == 1 && !slices.Contains(tested, circuit) {
+		hasWaited := slices.ContainsFunc(tested, func(other Circuit) bool { return other.mayFailWith(circuit.Storage) })
+		if hasWaited && circuit.HasPaths && breaker.Trials == 1 && !slices.Contains(tested, circuit) {
 			paused = append(paused, circuit)
 		}
 	}
@@ -158,8 +158,9 @@ func (b *Budget) hasRoomForTrial(circuit Circuit) bool {
 	}
 
 	// If the whole storage is down, a first trial for each of its classes would only stop more pods.
-	isOfDriver := func(storage move.Storage) bool { return storage.Driver == circuit.Driver }
-	return b.countTrials(func(t Trial) bool { return !t.Over && slices.ContainsFunc(b.storagesOf(t.Volumes), isOfDriver) }) == 0
+	return b.countTrials(func(t Trial) bool {
+		return !t.Over && slices.ContainsFunc(b.storagesOf(t.Volumes), circuit.mayFailWith)
+	}) == 0
 }
 
 // FailedTrials counts the failed trials of a volume.

@@ -78,7 +78,7 @@ func (r Reader) GivesToOneNode(pv *v1.PersistentVolume) bool {
 		return true
 	}
 
-	isNeverAttached := pv.Spec.NFS != nil || pv.Spec.HostPath != nil || r.isUnattached(pv)
+	isNeverAttached := pv.Spec.HostPath != nil || r.isUnattached(pv)
 	return volume.Exclusive(pv) && !isNeverAttached
 }
 

@@ -91,6 +91,16 @@ func (r Reader) VolumesOf(pod *v1.Pod) (pvs []*v1.PersistentVolume) {
 	return pvs
 }
 
+// DriverOf returns the driver that has a volume, and whether it attaches the volume. The name is empty for a volume
+// without a driver, such as a local one, and for nil.
+func (r Reader) DriverOf(pv *v1.PersistentVolume) (name string, attaches bool) {
+	source := kube.CSISource(pv)
+	if source == nil {
+		return "", false
+	}
+	return source.Driver, kube.AttachRequired(source.Driver, r.CSIDriver(source.Driver))
+}
+
 // StatefulSetOf names the pod's StatefulSet. It is zero for other pods.
 func StatefulSetOf(pod *v1.Pod) types.NamespacedName {
 	if !IsOwnedBy(pod, "StatefulSet") {

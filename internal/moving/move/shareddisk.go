@@ -103,8 +103,8 @@ func (r Reader) isMountedAsDisk(pv *v1.PersistentVolume, node string) bool {
 }
 
 func (r Reader) isUnattached(pv *v1.PersistentVolume) bool {
-	source := kube.CSISource(pv)
-	return source != nil && !kube.AttachRequired(r.CSIDriver(source.Driver))
+	driver, attaches := r.DriverOf(pv)
+	return driver != "" && !attaches
 }
 
 // IsOnNetwork reports whether the node, the claim or the StorageClass marks a volume as a network filesystem.

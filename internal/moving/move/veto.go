@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -32,10 +31,7 @@ func UnknownMounts(*v1.PersistentVolume) Mount { return Mount{} }
 
 // VetoesOn returns the vetoes of the pods of one node. Those that keep data come first.
 func (r Reader) VetoesOn(pods []*v1.Pod, mountOf MountLookup) []Veto {
-	byUID := map[types.UID]*v1.Pod{}
-	for _, pod := range pods {
-		byUID[pod.UID] = pod
-	}
+	byUID := kube.ByUID(pods)
 
 	var keepData, others []Veto
 	for _, pod := range pods {
@@ -135,14 +131,14 @@ func (r Reader) CheckTerminatingVolumes(pod *v1.Pod) (objection Finding) {
 
 func (r Reader) checkTerminating(pod *v1.Pod, claim *v1.PersistentVolumeClaim) Finding {
 	pv := r.VolumeOf(claim)
-	source := kube.CSISource(pv)
+	_, attaches := r.DriverOf(pv)
 
 	switch {
 	case pod.DeletionTimestamp != nil:
 		return Finding{}
 	case claim.DeletionTimestamp != nil:
 		return Finding{Reason: VolumeTerminating, Detail: fmt.Sprintf("claim %s/%s is being deleted, and would go with pod %s", claim.Namespace, claim.Name, PodName(pod))}
-	case source != nil && pv.DeletionTimestamp != nil && kube.AttachRequired(r.CSIDriver(source.Driver)):
+	case attaches && pv.DeletionTimestamp != nil:
 		return Finding{Reason: VolumeTerminating, Detail: fmt.Sprintf("PersistentVolume %s of pod %s is being deleted, so no attacher would attach it again", pv.Name, PodName(pod))}
 	}
 	return Finding{}

@@ -34,7 +34,7 @@ func (c *check) driversOf(pod *v1.Pod) (drivers []string) {
 
 func (c *check) attaches(driver string) bool {
 	object, _ := c.csiDrivers.Get(driver) // nil if it is missing
-	return kube.AttachRequired(object)
+	return kube.AttachRequired(driver, object)
 }
 
 // checkAttachers reports each csi-attacher that is down, runs on one node only, or has a long leader Lease. It reports

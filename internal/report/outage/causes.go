@@ -104,8 +104,8 @@ func (t *Tracker) massFailureOf(o *outage, failing map[move.Storage]move.Finding
 // class has a mount, nothing else shows that this class has failed too.
 func (t *Tracker) hasFailingDriver(o *outage, failing map[move.Storage]move.Finding) bool {
 	for storage := range failing {
-		isOfDriver := func(pv *v1.PersistentVolume) bool { return move.StorageOf(pv).Driver == storage.Driver }
-		if !o.workloadAtFault && slices.ContainsFunc(t.ourVolumesOf(o.pod), isOfDriver) {
+		mayBeOnIt := func(pv *v1.PersistentVolume) bool { return move.StorageOf(pv).MayBeOneSystemWith(storage) }
+		if !o.workloadAtFault && slices.ContainsFunc(t.ourVolumesOf(o.pod), mayBeOnIt) {
 			return true
 		}
 	}

@@ -255,7 +255,7 @@ func (t *Tracker) hasLostItsVolumes(o outage) bool {
 }
 
 // isListed reports whether this installation reports the outage. That includes the pods on a dead node which no
-// installation moves, as with a local volume or in-tree nfs, because nothing else would page for them.
+// installation moves, as with a local volume, because nothing else would page for them.
 func (t *Tracker) isListed(o outage) bool {
 	isWatched := t.isOurs
 	if o.kind == status.DeadNode && !slices.ContainsFunc(t.reader.VolumesOf(o.pod), t.isOfOtherInstallation) {
@@ -268,7 +268,7 @@ func (t *Tracker) isListed(o outage) bool {
 // CSI driver.
 func (t *Tracker) isOfOtherInstallation(pv *v1.PersistentVolume) bool {
 	source := kube.CSISource(pv)
-	if source == nil || t.isOurs(pv) {
+	if source == nil || source.Driver == kube.NFSDriver || t.isOurs(pv) {
 		return false
 	}
 	return !t.cfg.Drivers.IsCluster() || t.cfg.Drivers.HasSidecar(source.Driver)

@@ -8,7 +8,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
@@ -68,7 +67,7 @@ func (t *Tracker) explainStart(pod *v1.Pod) explanation {
 	}
 
 	for _, pv := range t.reader.VolumesOf(pod) {
-		if source := kube.CSISource(pv); source == nil || !kube.AttachRequired(t.reader.CSIDriver(source.Driver)) {
+		if _, attaches := t.reader.DriverOf(pv); !attaches {
 			continue
 		}
 		va := t.attachmentOf(pv.Name, node)

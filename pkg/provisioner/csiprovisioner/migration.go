@@ -62,5 +62,8 @@ func (m migration) toInTree(pv *v1.PersistentVolume) (*v1.PersistentVolume, erro
 // CSIVolume returns the CSI volume of a CSI or in-tree PersistentVolume. It returns nil if there is
 // none or the translation fails, in which case DeleteExt deletes nothing.
 func (p *Provisioner) CSIVolume(pv *v1.PersistentVolume) *v1.CSIPersistentVolumeSource {
+	if pv != nil && pv.Spec.NFS != nil {
+		return nil // no driver has created it
+	}
 	return kube.CSISource(pv)
 }

@@ -88,8 +88,8 @@ read values.yaml, so only these defaults show which of them the user has set. */
 {{- range . | default list -}}
 {{- if not (trim .) -}}
 {{- fail "cluster.drivers has an empty entry: remove it. For all drivers, write [] in a file, or --set cluster.drivers=null" -}}
-{{- else if not (regexMatch "^ *[a-zA-Z0-9]([-a-zA-Z0-9.]{0,61}[a-zA-Z0-9])? *$" .) -}}
-{{- fail (printf "cluster.drivers has %q: write one name in each entry, as kubectl get csidrivers shows it. For all drivers, leave the list empty" .) -}}
+{{- else if not (regexMatch "^ *([a-zA-Z0-9]([-a-zA-Z0-9.]{0,61}[a-zA-Z0-9])?|(?i:kubernetes[.]io/nfs)) *$" .) -}}
+{{- fail (printf "cluster.drivers has %q: write one name in each entry, as kubectl get csidrivers shows it, or kubernetes.io/nfs for nfs: volumes. For all drivers, leave the list empty" .) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

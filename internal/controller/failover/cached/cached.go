@@ -35,6 +35,7 @@ type Caches struct {
 	repellingPods kube.Index[v1.Pod]
 	// volumesByHandle is not a compact index, because a plan looks it up often.
 	volumesByHandle kube.Index[v1.PersistentVolume]
+	hasNFSVolumes   func() bool
 }
 
 // New requests the informers, and adds the indexes that let a plan for a few nodes avoid reading all pods.
@@ -46,12 +47,13 @@ func New(drivers volume.Drivers, factory informers.SharedInformerFactory) (*Cach
 		namespaces: core.Namespaces().Lister(), csiDrivers: storage.CSIDrivers().Lister(),
 	}
 
-	var errs [5]error
+	var errs [6]error
 	c.Objects, errs[0] = movecache.Objects(factory)
 	c.podsByNode, errs[1] = kube.PodsByNode(core.Pods().Informer())
 	c.attachmentsByNode, errs[2] = kube.AttachmentsByNode(storage.VolumeAttachments().Informer())
 	c.repellingPods, errs[3] = kube.NewIndex(core.Pods().Informer(), "failover/repels", indexRepelling)
 	c.volumesByHandle, errs[4] = kube.NewIndex(core.PersistentVolumes().Informer(), "failover/handle/"+drivers.Name(), c.indexHandle)
+	c.hasNFSVolumes, errs[5] = kube.HasNFSVolumes(core.PersistentVolumes().Informer())
 	return c, errors.Join(errs[:]...)
 }
 

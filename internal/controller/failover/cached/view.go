@@ -21,10 +21,11 @@ import (
 type view struct {
 	drivers volume.Drivers
 
-	nodes      func() map[string]*v1.Node
-	namespaces func() map[string]*v1.Namespace
-	csiDrivers func() map[string]*storagev1.CSIDriver
-	allVolumes func() []*v1.PersistentVolume
+	nodes         func() map[string]*v1.Node
+	namespaces    func() map[string]*v1.Namespace
+	csiDrivers    func() map[string]*storagev1.CSIDriver
+	hasNFSVolumes func() bool
+	allVolumes    func() []*v1.PersistentVolume
 
 	namespace   func(string) *v1.Namespace
 	csiNode     func(string) *storagev1.CSINode
@@ -46,10 +47,11 @@ func (c *Caches) View() plan.Objects {
 	return &view{
 		drivers: c.drivers,
 
-		nodes:      sync.OnceValue(func() map[string]*v1.Node { return byName(list(c.nodes.List)) }),
-		namespaces: sync.OnceValue(func() map[string]*v1.Namespace { return byName(list(c.namespaces.List)) }),
-		csiDrivers: sync.OnceValue(func() map[string]*storagev1.CSIDriver { return byName(list(c.csiDrivers.List)) }),
-		allVolumes: sync.OnceValue(func() []*v1.PersistentVolume { return list(c.volumes.List) }),
+		nodes:         sync.OnceValue(func() map[string]*v1.Node { return byName(list(c.nodes.List)) }),
+		namespaces:    sync.OnceValue(func() map[string]*v1.Namespace { return byName(list(c.namespaces.List)) }),
+		csiDrivers:    sync.OnceValue(func() map[string]*storagev1.CSIDriver { return byName(list(c.csiDrivers.List)) }),
+		hasNFSVolumes: sync.OnceValue(c.hasNFSVolumes),
+		allVolumes:    sync.OnceValue(func() []*v1.PersistentVolume { return list(c.volumes.List) }),
 
 		namespace:   Remember(c.Namespace),
 		csiNode:     Remember(c.CSINode),
@@ -126,6 +128,8 @@ func (v *view) Users(pv *v1.PersistentVolume) []*v1.Pod {
 	}
 	return v.users(pv)
 }
+
+func (v *view) HasNFSVolumes() bool { return v.hasNFSVolumes() }
 
 func (v *view) VolumesWith(handle volume.Handle) []*v1.PersistentVolume {
 	return v.volumesWith(string(handle))
