@@ -62,12 +62,12 @@ END
 chart() {
   cp -r deploy/kubernetes/ha-sidecar "$work/chart"
   cp LICENSE "$work/chart"
-  sed -i "/^sidecar:/,/^ *repository:/ s|^\( *repository:\).*|\1 $registry/ha-sidecar|" "$work/chart/values.yaml"
+  sed -i "s|^image:.*|image: $registry/ha-sidecar|" "$work/chart/values.yaml"
   ./hack/defaults.sh "$work/chart"
   bin/helm package "$work/chart" --version "$number" --app-version "$number" --destination "$dist"
   cp -r deploy/helm-plugin "$work/ha-sidecar-post-renderer"
   tar --create --gzip --owner=0 --group=0 --file "$dist/ha-sidecar-post-renderer.tgz" --directory "$work" ha-sidecar-post-renderer
-  bin/helm template "$dist/ha-sidecar-$number.tgz" --set cluster.enabled=true >"$work/rendered"
+  bin/helm template "$dist/ha-sidecar-$number.tgz" >"$work/rendered"
   grep -F "$registry/ha-sidecar:$number" "$work/rendered" || { echo "the packaged chart does not use the release's image" >&2; exit 1; }
 }
 
@@ -76,7 +76,7 @@ manifest() {
   {
     echo "# ha-sidecar $VERSION for the namespace $4, rendered with $home/blob/$VERSION/deploy/kubernetes/$2"
     bin/helm template "$3" "$dist/ha-sidecar-$number.tgz" --namespace "$4" --values "deploy/kubernetes/$2" \
-      --set "sidecar.image.repository=$registry/ha-sidecar"
+      --set "image=$registry/ha-sidecar"
   } >"$dist/$1"
 }
 

@@ -1,8 +1,5 @@
 # The values that deploy/kubernetes/ha-sidecar-cluster.yaml is rendered with: failover for all drivers.
-cluster:
-  enabled: true
-sidecar:
-  image: {repository: registry.example.com/ha-sidecar}
+image: registry.example.com/ha-sidecar
 rbac:
   # The rendered roles then stay right when you change --failover-mode in the manifest.
   finishMoves: true

@@ -4,8 +4,7 @@ driver:
   image:
     repository: csi-example-driver
     tag: v1.0.0
-sidecar:
-  image: {repository: registry.example.com/ha-sidecar}
+image: registry.example.com/ha-sidecar
 rbac:
   # The rendered roles then stay right when you change --failover-mode in the manifest.
   finishMoves: true

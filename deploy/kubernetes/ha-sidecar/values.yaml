@@ -1,25 +1,23 @@
 # "kubectl ha-sidecar init" writes these values for your cluster. docs/reference/values.md explains them.
-cluster:
-  enabled: false          # true: failover for all CSI drivers, which keep their sidecars. false: one driver's sidecar.
+image: ""                 # Required, such as registry.example.com/ha-sidecar:TAG. Without a tag: the chart's appVersion.
+
+cluster:                  # Failover for all CSI drivers, which keep their sidecars.
+  enabled: null           # null: true, unless the values name a driver or this is a subchart. false: one driver's sidecar.
   drivers: []             # The CSI drivers to cover. Empty: all.
   fences: {}              # detach, network or none for each StorageClass, such as {managed-csi: detach}.
   power:
     secretName: ""        # The Secret with power.yaml and any CA certificate. Empty: no machine is switched off.
-    image: {repository: "", tag: "", digest: ""}  # Only for fence_* agents and scripts. Empty: as in sidecar.image.
+    image: {repository: "", tag: "", digest: ""}  # Only for fence_* agents and scripts. Empty: as in "image".
   volumeMounts: []        # Mounts of "volumes" in ha-sidecar's container, such as an agent of your own.
   cleanupJob: null        # The hook that cleans up after an uninstall. null: Helm decides. Set true with Argo CD.
 
 openshift: null           # Grant the SecurityContextConstraints that the pods need. null: if Helm finds that API.
-priorityClassName: null   # null: system-cluster-critical with cluster.enabled or in kube-system, else none.
+priorityClassName: null   # null: system-cluster-critical for all drivers or in kube-system, else none.
 dnsPolicy: ""             # With Default, power devices are found while the cluster's DNS is down, but no Services.
 imagePullSecrets: []
 
-sidecar:                  # ha-sidecar's own container, with cluster.enabled too.
-  image:
-    repository: ""        # Required, such as registry.example.com/ha-sidecar.
-    tag: ""               # Empty: the chart's appVersion.
-    digest: ""            # "sha256:..." overrides the tag.
-    pullPolicy: IfNotPresent
+sidecar:                  # ha-sidecar's own container, also if it runs beside no driver.
+  image: {repository: "", tag: "", digest: "", pullPolicy: IfNotPresent}  # The name in parts, in place of "image".
   resources: {requests: {cpu: 10m, memory: 96Mi}}  # Enough for about 2,000 pods and 1,500 volumes.
   env: []                 # Variables for ha-sidecar and its agents, such as HTTPS_PROXY.
   extraArgs: []           # Flags, as --flag=value. They override the flags that other values set.
@@ -256,7 +254,7 @@ podDisruptionBudget:
   # -- Only with more than one replica.
   create: true
 
-# ---------- The rest is for a driver's sidecar. With cluster.enabled, the chart refuses it. ----------
+# ---------- The rest is for a driver's sidecar. A release for all drivers refuses it. ----------
 
 driver:
   # -- The driver's name, as its GetPluginInfo returns it. Leases are named after it.

@@ -73,10 +73,10 @@ func TestPlanFitsTheCluster(t *testing.T) {
 		build            func(*world)
 		args, has, lacks texts
 	}{
-		"an empty cluster": {build: func(*world) {}, has: texts{"has no nodes", "has no CSIDriver", "devices: []", "repository: '' # FILL IN"}, lacks: texts{"#power"}},
+		"an empty cluster": {build: func(*world) {}, has: texts{"has no nodes", "has no CSIDriver", "devices: []", "image: '' # FILL IN"}, lacks: texts{"#power"}},
 		"one node":         {build: func(w *world) { w.node("a", "") }, has: texts{"no other node to move to"}},
 		"an image with a port and a numeric tag": {
-			build: func(*world) {}, args: texts{"--image=localhost:5000/ha:1.10"}, has: texts{`repository: "localhost:5000/ha" tag: "1.10"`},
+			build: func(*world) {}, args: texts{"--image=localhost:5000/ha:1.10"}, has: texts{`image: "localhost:5000/ha:1.10"`},
 		},
 		"another context, and a namespace that exists": {
 			build: func(w *world) { add(w, &v1.Namespace{ObjectMeta: meta("", "ha")}) },

@@ -14,7 +14,7 @@ func TestAReleaseNamesItsOwnImageAndChart(t *testing.T) {
 	out, _ := run(t, 0)
 	for text, want := range map[string]bool{
 		"helm install ha-sidecar oci://localhost:5000/ha-sidecar/charts/ha-sidecar --version=1.2.3 -n": true,
-		`tag: "1.2.3"`:      true,
+		`image: "localhost:5000/ha-sidecar/ha-sidecar:1.2.3"`:                                          true,
 		"Fill in the image": false,
 		"source tree":       false,
 		"deploy/kubernetes": false,

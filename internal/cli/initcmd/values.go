@@ -34,11 +34,12 @@ func section(key string, children ...setting) setting { return setting{key: key,
 
 func (p *planner) chooseValues() []setting {
 	values := []setting{
+		p.imageValue(),
 		section("cluster", p.clusterValues()...),
-		section("sidecar", p.sidecarValues()...),
 		section("failover", p.failoverValues()...),
 		set("priorityClassName", "system-cluster-critical", "A full cluster must not evict what repairs it."),
 	}
+	values = append(values, p.sidecarValues()...)
 	if len(p.entries) > 0 {
 		values = append(values, set("dnsPolicy", "Default", "The cluster's DNS can die with a node, so the node's resolver finds the power devices. It finds no Services."))
 	}
@@ -79,29 +80,24 @@ func (p *planner) powerValue() setting {
 	return offer("power", "{secretName: power, image: {repository: "+scalar(repository+"-agents")+"}}", reason+" An outlet's agent is in the image of make image-agents.")
 }
 
-func (p *planner) sidecarValues() []setting {
-	values := []setting{{key: "image", children: imageValues(p.image), reason: "This image has the program, the node monitor and the built-in agents."}}
-	// The chart's default, and the rule of docs/reference/values.md.
-	const defaultMi = 96
-	if mi := 64 + (8*len(p.pods)+10*len(p.volumes))/1000; mi > defaultMi {
-		values = append(values, set("resources", fmt.Sprintf("{requests: {memory: %dMi}}", mi), fmt.Sprintf("Each replica caches %d pods and %d volumes.", len(p.pods), len(p.volumes))))
+func (p *planner) imageValue() setting {
+	const reason = "This image has the program, the node monitor and the built-in agents."
+	if p.image == "" {
+		return setting{key: "image", reason: reason, missing: "the image in your registry, such as registry.example.com/ha-sidecar:TAG"}
 	}
-	return values
+	return set("image", scalar(p.image), reason)
 }
 
-func imageValues(image string) []setting {
-	if image == "" {
-		return []setting{{key: "repository", missing: "the image in your registry, such as registry.example.com/ha-sidecar"}}
+func (p *planner) sidecarValues() []setting {
+	// The chart's default, and the rule of docs/reference/values.md.
+	const defaultMi = 96
+	mi := 64 + (8*len(p.pods)+10*len(p.volumes))/1000
+	if mi <= defaultMi {
+		return nil
 	}
-	repository, tag, digest := release.SplitImage(image)
-	values := []setting{{key: "repository", value: scalar(repository)}}
-	if tag != "" {
-		values = append(values, setting{key: "tag", value: scalar(tag)})
-	}
-	if digest != "" {
-		values = append(values, setting{key: "digest", value: scalar(digest)})
-	}
-	return values
+
+	reason := fmt.Sprintf("Each replica caches %d pods and %d volumes.", len(p.pods), len(p.volumes))
+	return []setting{section("sidecar", set("resources", fmt.Sprintf("{requests: {memory: %dMi}}", mi), reason))}
 }
 
 func (p *planner) failoverValues() []setting {

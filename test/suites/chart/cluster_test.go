@@ -27,7 +27,7 @@ const powerSecret = "cluster.power.secretName=bmc"
 
 // cluster returns the values that ha-sidecar cluster requires, and the given ones.
 func cluster(values ...string) []string {
-	return append([]string{"cluster.enabled=true", "sidecar.image.repository=ha-sidecar"}, values...)
+	return append([]string{"image=ha-sidecar"}, values...)
 }
 
 // clusterPods returns the pods of the Deployment and of the node monitor.
@@ -98,9 +98,9 @@ func TestPowerImageIsForTheDeploymentAlone(t *testing.T) {
 		"cluster.power.image.repository=agents,sidecar.image.tag=v2":           {"agents:v2", "ha-sidecar:v2"},
 		"cluster.power.image.repository=agents,sidecar.image.digest=" + digest: {agents, "ha-sidecar@" + digest},
 
-		"cluster.power.image.repository=agents:v3,sidecar.image.repository=ha:v2": {"agents:v3", "ha:v2"},
-		"cluster.power.image.repository=agents,sidecar.image.repository=ha:v2":    {"agents:v2", "ha:v2"},
-		"cluster.power.image.tag=agents,sidecar.image.repository=ha@" + digest:    {"ha:agents", "ha@" + digest},
+		"cluster.power.image.repository=agents:v3,image=ha:v2": {"agents:v3", "ha:v2"},
+		"cluster.power.image.repository=agents,image=ha:v2":    {"agents:v2", "ha:v2"},
+		"cluster.power.image.tag=agents,image=ha@" + digest:    {"ha:agents", "ha@" + digest},
 	} {
 		pod, monitor := clusterPods(t, values)
 		if got := [2]string{pod.Containers[0].Image, monitor.Containers[0].Image}; got != want {
@@ -191,7 +191,7 @@ func TestClusterUsesOrRefusesEveryValue(t *testing.T) {
 	changes("", values, all)
 	// These two are set already, and --set wins over --set-json.
 	delete(all, "cluster.enabled")
-	delete(all, "sidecar.image.repository")
+	delete(all, "image")
 	if len(all) < 100 {
 		t.Fatalf("only these values were found: %v", all)
 	}
@@ -204,7 +204,7 @@ func TestClusterUsesOrRefusesEveryValue(t *testing.T) {
 			must(t, err)
 			// A dot in the last key is part of a label.
 			set := fmt.Sprintf("%s=%s", strings.Replace(name, "kubernetes.io", `kubernetes\.io`, 1), text)
-			out, err := helm(t, "template", "csi", path(t), "--namespace=csi-example", "--set", strings.Join(cluster(), ","), "--set-json", set)
+			out, err := helm(t, "template", "csi", path(t), "--namespace=csi-example", "--set", strings.Join(cluster("cluster.enabled=true"), ","), "--set-json", set)
 			// A security context is refused as a whole.
 			whole, _, _ := strings.Cut(name, "ecurityContext.")
 			if out == unchanged || err != nil && !strings.Contains(out, whole) {
@@ -275,7 +275,7 @@ func TestValuesOfTheClusterFitTheFirstScreen(t *testing.T) {
 	must(t, yaml.Unmarshal([]byte(strings.Join(strings.Split(string(content), "\n")[:screen], "\n")), &values))
 	first := map[string]any{}
 	changes("", values, first)
-	for _, name := range []string{"cluster.enabled", "cluster.fences", "cluster.power.secretName", "sidecar.image.repository", "failover.mode", "openshift", "priorityClassName"} {
+	for _, name := range []string{"cluster.enabled", "cluster.fences", "cluster.power.secretName", "image", "failover.mode", "openshift", "priorityClassName"} {
 		if first[name] == nil {
 			t.Errorf("%s is not in the first %d lines", name, screen)
 		}

@@ -55,13 +55,14 @@ func TestManualGivesEachBuildItsOwnTag(t *testing.T) {
 func TestUpgradeOfTheManualLeavesNoPodOnTheOldImage(t *testing.T) {
 	t.Parallel()
 	var upgrade []string
-	for _, value := range linesOf(t, "docs/operate/upgrade.md", `--set (\S+\.image\.\S+)`) {
+	for _, value := range linesOf(t, "docs/operate/upgrade.md", `--set (\S*image\b\S+)`) {
 		upgrade = append(upgrade, strings.ReplaceAll(value, "$IMAGE", "ha-sidecar:new"))
 	}
 
 	const agents = "cluster.power.image.repository=agents"
 	for _, installed := range [][]string{
-		{"sidecar.image.repository=ha-sidecar:old"},
+		{"image=ha-sidecar:old"},
+		{"image=", "sidecar.image.repository=ha-sidecar:old"},
 		{"sidecar.image.tag=old"},
 		{"sidecar.image.digest=" + digest},
 		{agents},
@@ -181,4 +182,25 @@ func noValueOutlastsItsRemovalUnseen(t *testing.T, user helmUser) {
 	user.run("helm upgrade ha-sidecar -n ha-sidecar " + remedy[1] + " " + remedy[2])
 	user.run(release.Upgrade(release.DefaultName, release.DefaultName, "replicas=3"))
 	user.wantManifest("after the remedy", "!--require-proof=false", "fast=detach", "replicas: 3")
+}
+
+func TestUpgradeThatDropsTheValuesOfASidecarIsRefused(t *testing.T) {
+	api, err := testcluster.Start(t.Context(), testcluster.Config{Without: []string{"kube-controller-manager", "kube-scheduler"}})
+	must(t, err)
+	t.Cleanup(func() { must(t, api.Stop()) })
+	user := newHelmUser(t, api.Kubeconfig(), "helm")
+	chart := " " + release.ShellWord(path(t)) + " --no-hooks --set "
+
+	for name, values := range map[string][]string{"pod": with(), "injected": injectedValues(), "nodes": perNode()} {
+		user.run("helm install " + name + chart + release.ShellWord(strings.Join(values, ",")))
+
+		out, err := user.try("helm upgrade " + name + chart + "image=ha-sidecar:new")
+		if err == nil || !strings.Contains(out, "is a driver's sidecar") {
+			t.Errorf("%s: %v: %.300s", name, err, out)
+		}
+	}
+
+	// The sidecars of other releases in the namespace do not count.
+	user.run("helm install all" + chart + "image=ha-sidecar")
+	user.run("helm upgrade all" + chart + "image=ha-sidecar:new")
 }

@@ -1,7 +1,8 @@
 # Generated from values.yaml by `make generate`. Do not edit. "kubectl ha-sidecar chart" takes the defaults from here,
 # because helm upgrade --reuse-values overwrites those that Helm stores with a release.
+image: ""
 cluster:
-  enabled: false
+  enabled: null
   drivers: []
   fences: {}
   power:
@@ -14,11 +15,7 @@ priorityClassName: null
 dnsPolicy: ""
 imagePullSecrets: []
 sidecar:
-  image:
-    repository: ""
-    tag: ""
-    digest: ""
-    pullPolicy: IfNotPresent
+  image: {repository: "", tag: "", digest: "", pullPolicy: IfNotPresent}
   resources: {requests: {cpu: 10m, memory: 96Mi}}
   env: []
   extraArgs: []

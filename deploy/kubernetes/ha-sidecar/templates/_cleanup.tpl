@@ -8,7 +8,7 @@ where ha-sidecar may have left something. Helm decides that at the last install 
 {{- else if not (or $cluster (include "ha-sidecar.mayLimitPodPatches" .)) -}}
 {{- else if kindIs "bool" $chosen -}}
 {{- if $chosen }}true{{ end -}}
-{{- else if not (and .Values.sidecar.image.repository (lookup "v1" "Namespace" "" "kube-system")) -}}
+{{- else if not (and (include "ha-sidecar.hasImage" .) (lookup "v1" "Namespace" "" "kube-system")) -}}
 {{- else if and $cluster (or (include "ha-sidecar.mayRemovePods" .) (lookup "v1" "ConfigMap" .Release.Namespace "ha-sidecar-keep-off")) -}}
 true
 {{- else if $isOff -}}

@@ -56,17 +56,18 @@ releases of the same name do not collide. */}}
 {{- end -}}
 
 {{/* .image as YAML, with a tag or digest at the end of its repository moved to those fields. .name is
-the path of the values, for error messages. */}}
+the path of the values, for error messages, and .source that of the repository if it is elsewhere. */}}
 {{- define "ha-sidecar.imageParts" -}}
+{{- $source := .source | default (printf "%s.repository" .name) -}}
 {{- $image := deepCopy (.image | default dict) -}}
 {{- $whole := $image.repository | default "" | trim -}}
 {{- $digest := regexFind "@.*$" $whole -}}
 {{- $tag := regexFind ":[^/:]*$" (trimSuffix $digest $whole) -}}
 {{- if or (contains "://" $whole) (hasSuffix ":" $whole) (regexMatch `\s` $whole) (not (regexMatch "^(@sha256:[a-f0-9]{64})?$" $digest)) -}}
-{{- fail (printf "%s.repository=%s is no image: write it like registry.example.com/name, with the version in %s.tag" .name $whole .name) -}}
+{{- fail (printf "%s=%s is no image: write it like registry.example.com/name:TAG" $source $whole) -}}
 {{- end -}}
 {{- if or (and (or $tag $digest) $image.tag (ne $tag (printf ":%s" $image.tag))) (and $digest $image.digest (ne $digest (printf "@%s" $image.digest))) -}}
-{{- fail (printf "%s.repository=%s names one version, and %s.tag or digest another: set %s.repository=%s, and give the version in tag or digest alone" .name $whole .name .name (trimSuffix (print $tag $digest) $whole)) -}}
+{{- fail (printf "%s=%s names one version, and %s.tag or digest another: set %s=%s, or remove that tag or digest" $source $whole .name $source (trimSuffix (print $tag $digest) $whole)) -}}
 {{- end -}}
 {{- $parts := dict "repository" (trimSuffix (print $tag $digest) $whole) "tag" (trimPrefix ":" $tag) "digest" (trimPrefix "@" $digest) -}}
 {{- range $key, $value := $parts }}{{ if $value }}{{ $_ := set $image $key $value }}{{ end }}{{ end -}}
@@ -83,6 +84,27 @@ the path of the values, for error messages. */}}
 {{- $tag := default .tag $image.tag -}}
 {{- printf "%s:%s" $repository (required (printf "%s.tag or %s.digest is required" .name .name) $tag) -}}
 {{- end -}}
+{{- end -}}
+
+{{/* "true" if the values name ha-sidecar's image. A release that has only roles need not. */}}
+{{- define "ha-sidecar.hasImage" -}}
+{{- if or .Values.image .Values.sidecar.image.repository }}true{{ end -}}
+{{- end -}}
+
+{{/* The parts of ha-sidecar's image as YAML, from image and sidecar.image. */}}
+{{- define "ha-sidecar.ownImageParts" -}}
+{{- $image := deepCopy .Values.sidecar.image -}}
+{{- $source := "" -}}
+{{- if not $image.repository -}}
+{{- $_ := set $image "repository" (required "image is required: ha-sidecar's image in your registry, as in --set image=registry.example.com/ha-sidecar:TAG. sidecar.image.repository names it too" .Values.image) -}}
+{{- $source = "image" -}}
+{{- end -}}
+{{- include "ha-sidecar.imageParts" (dict "image" $image "name" "sidecar.image" "source" $source) -}}
+{{- end -}}
+
+{{/* The whole name of ha-sidecar's image. */}}
+{{- define "ha-sidecar.ownImage" -}}
+{{- include "ha-sidecar.image" (dict "image" (include "ha-sidecar.ownImageParts" . | fromYaml) "tag" .Chart.AppVersion "name" "sidecar.image") -}}
 {{- end -}}
 
 {{/* failover.mode. YAML reads off without quotes as false. */}}
@@ -125,7 +147,7 @@ the path of the values, for error messages. */}}
 {{- include "ha-sidecar.flag" (dict "root" . "name" "drain[-_]timeout" "default" "20s") -}}
 {{- end -}}
 
-{{/* The name in the Lease, the hold and the node's report. With cluster.enabled, all drivers share one. */}}
+{{/* The name in the Lease, the hold and the node's report. In ha-sidecar cluster, all drivers share one. */}}
 {{- define "ha-sidecar.driverName" -}}
 {{- if include "ha-sidecar.cluster" . -}}
 cluster
@@ -216,8 +238,7 @@ would not start the container. */}}
 
 {{- define "ha-sidecar.containerOf" -}}
 {{- $cluster := include "ha-sidecar.cluster" . -}}
-{{- $image := .Values.sidecar.image -}}
-{{- if $cluster }}{{ $image = include "ha-sidecar.clusterImage" . | fromYaml }}{{ end -}}
+{{- $image := include (ternary "ha-sidecar.clusterImage" "ha-sidecar.ownImageParts" (ne $cluster "")) . | fromYaml -}}
 {{- /* A vendor's Service may select the driver's own port by the name http. */ -}}
 {{- $port := ternary "ha-sidecar" "http" (hasKey . "fromParent") -}}
 name: ha-sidecar

@@ -2,7 +2,7 @@
 that a network fence must block. A release that has only roles may name no image, and then cannot run it. */}}
 {{- define "ha-sidecar.nodeMonitorEnabled" -}}
 {{- if kindIs "invalid" (.Values.nodeMonitor).enabled -}}
-{{- if and .Values.sidecar.image.repository (include "ha-sidecar.movesPods" .) }}true{{ end -}}
+{{- if and (include "ha-sidecar.hasImage" .) (include "ha-sidecar.movesPods" .) }}true{{ end -}}
 {{- else if .Values.nodeMonitor.enabled -}}
 true
 {{- end -}}
@@ -41,7 +41,7 @@ includes it with its own ".", runs the pods as nodeMonitor.serviceAccountName, a
 {{- define "ha-sidecar.nodeMonitorContainerOf" -}}
 {{- $monitor := .Values.nodeMonitor -}}
 name: ha-sidecar-node-monitor
-image: {{ include "ha-sidecar.image" (dict "image" .Values.sidecar.image "tag" .Chart.AppVersion "name" "sidecar.image") }}
+image: {{ include "ha-sidecar.ownImage" . }}
 imagePullPolicy: {{ .Values.sidecar.image.pullPolicy }}
 args:
   - node-monitor

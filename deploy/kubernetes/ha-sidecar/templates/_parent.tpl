@@ -5,7 +5,7 @@ nothing at first. The parent passes its settings to ha-sidecar.sidecar, and ha-s
 
 {{/* "true" for a subchart whose values name no driver. */}}
 {{- define "ha-sidecar.waitsForParent" -}}
-{{- $hasOwnSettings := or .Values.driver.name .Values.driver.image.repository (not .Values.deployment.create) (include "ha-sidecar.cluster" .) -}}
+{{- $hasOwnSettings := or (include "ha-sidecar.isForADriver" .) (include "ha-sidecar.cluster" .) -}}
 {{- if and (contains "/charts/" .Template.BasePath) (not $hasOwnSettings) }}true{{ end -}}
 {{- end -}}
 
@@ -61,7 +61,7 @@ nothing at first. The parent passes its settings to ha-sidecar.sidecar, and ha-s
 {{- end -}}
 {{- $_ = set $values.deployment "imagePullSecrets" $secrets -}}
 {{- $_ = set $values "fullnameOverride" ($values.fullnameOverride | default (include "ha-sidecar.nameInParent" .root)) -}}
-{{- $_ = required (printf "%s.sidecar.image.repository is required: ha-sidecar's image in your registry" $self.Chart.Name) $values.sidecar.image.repository -}}
+{{- $_ = required (printf "%s.image is required: ha-sidecar's image in your registry" $self.Chart.Name) (or $values.image $values.sidecar.image.repository | default "") -}}
 {{- $tables := $self.Files.Get "files/upstream-flags.yaml" | fromYaml -}}
 {{- $args := include "ha-sidecar.withExtraArgs" (dict "args" .args "extraArgs" .extraArgs "tables" $tables) | fromJsonArray -}}
 {{- include "ha-sidecar.takeParentArgs" (dict "values" $values "args" $args "tables" $tables) -}}

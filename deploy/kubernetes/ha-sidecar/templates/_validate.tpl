@@ -118,7 +118,7 @@ other flag, extraArgs overrides the chart. */}}
 {{- $off := regexMatch "=(0|f|F|false|False|FALSE)$" $arg -}}
 {{- if eq $flag "override-pdb" }}{{ $overridesPDB = not $off }}{{ end -}}
 {{- if and $cluster (has $flag $sidecarFlags) -}}
-{{- $refused = append $refused (printf "remove --%s: with cluster.enabled=true there is no such flag" $flag) -}}
+{{- $refused = append $refused (printf "remove --%s: ha-sidecar cluster has no such flag" $flag) -}}
 {{- else if hasKey $clusterValues $flag -}}
 {{- $refused = append $refused (printf "set %s instead of --%s" (get $clusterValues $flag) $flag) -}}
 {{- else if and $off (get $.Values.failover (get $switches $flag)) -}}

@@ -76,9 +76,9 @@ read values.yaml, so only these defaults show which of them the user has set. */
 {{- with $set }}{{ $refused = append $refused (printf "Remove %s: %s." (join ", " .) $group.remedy) }}{{ end -}}
 {{- end -}}
 {{- with $refused -}}
-{{- fail (printf "Some values have no effect with cluster.enabled=true. %s" (join " " .)) -}}
+{{- fail (printf "Some values have no effect in a release for all drivers, which is the default without driver.name. %s" (join " " .)) -}}
 {{- end -}}
-{{- include "ha-sidecar.validateDrivers" .Values.cluster.drivers -}}
+{{- include "ha-sidecar.validateDrivers" (.Values.cluster).drivers -}}
 {{- end -}}
 
 {{- define "ha-sidecar.validateDrivers" -}}

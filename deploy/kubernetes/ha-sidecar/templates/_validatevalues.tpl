@@ -42,6 +42,17 @@ others: [deployment.create, replicas, driver.socketName, driver.socketVolume, dr
 {{- end -}}
 {{- end -}}
 
+{{/* An upgrade keeps the value with which the release was installed. If that won over the other one, the pods would
+keep the old image unnoticed. A packaged chart has a default for image, which sidecar.image may replace. */}}
+{{- define "ha-sidecar.validateImage" -}}
+{{- $repository := ((.Values.sidecar).image).repository -}}
+{{- if kindIs "map" .Values.image -}}
+{{- fail "image is the whole name, and has no keys below it: write --set image=registry.example.com/ha-sidecar:TAG. The pull policy is sidecar.image.pullPolicy" -}}
+{{- else if and .Values.image $repository (ne .Values.image $repository) (ne .Values.image (.Files.Get "files/defaults.yaml" | fromYaml).image) -}}
+{{- fail (printf "image=%s and sidecar.image.repository=%s both name ha-sidecar's image: remove one. To keep image, add --set sidecar.image.repository=,sidecar.image.tag=,sidecar.image.digest=" .Values.image $repository) -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The values of the chart's own pod, which the API server or the kubelet would refuse later. */}}
 {{- define "ha-sidecar.validatePod" -}}
 {{- range $key, $_ := include "ha-sidecar.labels" . | fromYaml -}}

@@ -86,7 +86,7 @@ spec:
       {{- end }}
       containers:
         - name: cleanup
-          image: {{ include "ha-sidecar.image" (dict "image" .Values.sidecar.image "tag" .Chart.AppVersion "name" "sidecar.image") }}
+          image: {{ include "ha-sidecar.ownImage" . }}
           imagePullPolicy: {{ .Values.sidecar.image.pullPolicy }}
           {{- if $cluster }}
           args: [cleanup, --namespace={{ .Release.Namespace }}]

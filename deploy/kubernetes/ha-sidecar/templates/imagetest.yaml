@@ -4,7 +4,7 @@ cannot be pulled, or that does not know a flag, would take the driver down. Helm
 */}}
 {{- $test := .Values.deployment.imageTest | default dict }}
 {{- if and .Values.deployment.injected (ne (toString $test.enabled) "false") }}
-{{- $image := include "ha-sidecar.image" (dict "image" .Values.sidecar.image "tag" .Chart.AppVersion "name" "sidecar.image") }}
+{{- $image := include "ha-sidecar.ownImage" . }}
 {{- $args := $test.args | default list }}
 {{- if not (include "ha-sidecar.imageRuns" (dict "namespace" .Release.Namespace "image" $image "args" $args)) }}
 {{- $driverPods := include "ha-sidecar.readyPodsOfDriver" . | fromJsonArray }}

@@ -1,6 +1,9 @@
 # values.yaml: values for ha-sidecar's chart, from kubectl ha-sidecar init.
 # A line such as #key: value is your decision. Read its reason, and remove the # to accept it.
 
+# This image has the program, the node monitor and the built-in agents.
+image: "registry.example.com/ha-sidecar:0.2.0"
+
 cluster:
   # One installation covers all CSI drivers, which keep their own sidecars.
   enabled: true
@@ -15,12 +18,6 @@ cluster:
     #   kubectl ha-sidecar fence test standard-rwo --fence=detach
     #standard-rwo: detach,
   }
-
-sidecar:
-  # This image has the program, the node monitor and the built-in agents.
-  image:
-    repository: registry.example.com/ha-sidecar
-    tag: "0.2.0"
 
 failover:
   # ha-sidecar only reports what it would do. Change this to enforce once you agree with its status.
