@@ -65,7 +65,7 @@ type view struct {
 // podView is one pod of the plan that still exists.
 type podView struct {
 	eviction
-	// terminating is true if the pod has a deletion timestamp.
+	// terminating is true if the pod has a deletion timestamp, or the deadline that stops it.
 	terminating bool
 	// forced is true if it was deleted without a grace period, so that only finalizers keep it.
 	forced bool
@@ -305,7 +305,7 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 	}
 
 	for _, pod := range op.pods {
-		v.pods = append(v.pods, podView{eviction: op.progress.evictions[pod.UID], terminating: pod.DeletionTimestamp != nil, forced: move.IsForced(pod)})
+		v.pods = append(v.pods, podView{eviction: op.progress.evictions[pod.UID], terminating: move.IsStopping(pod), forced: move.IsForced(pod)})
 	}
 	return v
 }

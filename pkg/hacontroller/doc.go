@@ -22,6 +22,7 @@
 //	hold.go        keeps new pods off the node with the taint and the record of internal/moving/hold
 //	losthold.go    restores that hold on a Node that was deleted and has registered again
 //	evict.go       evicts the pods if the node responds; the kubelet then unmounts
+//	stopfirst.go   stops a pod by a deadline instead, if its ReplicaSet would start a second writer
 //	fence.go       otherwise, or if the pods do not stop, records the plan on every VolumeAttachment,
 //	               which commits the operation, and has the Fencer revoke the node's access; a machine
 //	               that is off only waives a fence that fails or does not answer

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/bits"
+	"slices"
 	"strings"
 	"time"
 
@@ -225,6 +226,7 @@ func (hac *HAController) refuseOperation(ctx context.Context, l *live, op *opera
 	event := RefusedEventReason
 	if why.Reason == ReasonNotStopped {
 		event = EndedEventReason
+		why.StopsFirst = slices.ContainsFunc(op.pods, move.HasStopDeadline)
 	}
 
 	for _, obj := range subjects {

@@ -66,6 +66,8 @@ type attempt struct {
 	overdue bool
 	// broken is true if the pod has lost a volume and is not Ready, so that a PodDisruptionBudget has nothing to protect.
 	broken bool
+	// stopsFirst is true if the pod gets a deadline, and the eviction only asks whether it may leave.
+	stopsFirst bool
 }
 
 // hasWaitedFor reports whether a denial has lasted long enough to be overridden. A webhook always gets until the
@@ -113,8 +115,8 @@ func (hac *HAController) evictPods(ctx context.Context, l *live, op *operation) 
 		}
 
 		e.deadline = cmp.Or(e.deadline, now.Add(hac.evictDeadline)) // even if the pod is already terminating
-		if (podView{eviction: e, terminating: pod.DeletionTimestamp != nil}).isDue(now) {
-			try := attempt{dryRun: op.next.denied, overdue: e.isOverdue(now), broken: move.FailsProbes(pod)}
+		if (podView{eviction: e, terminating: move.IsStopping(pod)}).isDue(now) {
+			try := attempt{dryRun: op.next.denied, overdue: e.isOverdue(now), broken: move.FailsProbes(pod), stopsFirst: op.stopsFirst(pod)}
 			e.running = true
 			hac.evicting.Add(1)
 			hac.calls.Go(func() { hac.evictPod(ctx, op, pod, try) })
@@ -141,7 +143,7 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 	now := hac.clock.Now()
 	p := op.progress
 	p.mu.Lock()
-	e := p.evictions[pod.UID].afterAnswer(try, err, now, hac.evictDeadline)
+	e := p.evictions[pod.UID].afterAnswer(try, err, now, hac.timeToStop(op, pod))
 	p.evictions[pod.UID] = e
 	if err == nil && !try.dryRun {
 		p.shown.way = cmp.Or(p.shown.way, status.Eviction) // the pod may be gone by the next reconcile
@@ -158,7 +160,7 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 			logger.V(1).Info("Eviction is refused for now", "reason", denial, "tries", e.attempts)
 		}
 		if e.denied && op.next.step == stepEvict { // else the move waits for a fence, not for this
-			hac.refuse(ctx, pod, move.Finding{Reason: denial, Note: quoteDenial(err)}, EndedEventReason)
+			hac.refuse(ctx, pod, move.Finding{Reason: denial, Note: quoteDenial(err), StopsFirst: try.stopsFirst}, EndedEventReason)
 		}
 		if e.denied && !try.dryRun {
 			hac.queue.Add(op.node) // to release the hold
@@ -170,12 +172,24 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 		// The pod's deletion queues the node.
 		hac.refused.Forget(pod.UID)
 		hac.reached(ctx, p, op.pvs, MilestoneAsked)
-		verb := "Evicted"
-		if overridden != "" {
-			verb = "Deleted gracefully although its eviction is denied (" + string(overridden) + ")"
-		}
-		hac.event(pod, v1.EventTypeWarning, PodEvictEventReason, "%s, since a volume that it uses fails on node %s", verb, op.node)
+		hac.event(pod, v1.EventTypeWarning, PodEvictEventReason, "%s, since a volume that it uses fails on node %s", try.describe(overridden), op.node)
 	}
+}
+
+// describe says in an event what an attempt has done to its pod.
+func (try attempt) describe(overridden Reason) string {
+	var although string
+	if overridden != "" {
+		although = " although its eviction is denied (" + string(overridden) + ")"
+	}
+
+	switch {
+	case try.stopsFirst:
+		return "Stopped by activeDeadlineSeconds" + although
+	case overridden != "":
+		return "Deleted gracefully" + although
+	}
+	return "Evicted"
 }
 
 // afterAnswer returns the state of an eviction after the API server has answered with err.
@@ -214,7 +228,19 @@ func (hac *HAController) requestStop(ctx context.Context, pod *v1.Pod, try attem
 	if try.dryRun {
 		options.DryRun = []string{metav1.DryRunAll}
 	}
+	// A real eviction or deletion would start the successor while this pod may still write.
+	if try.stopsFirst {
+		options.DryRun = []string{metav1.DryRunAll}
+	}
 
+	overridden, err = hac.evictOrDelete(ctx, pod, try, options)
+	if err != nil || try.dryRun || !try.stopsFirst {
+		return overridden, err
+	}
+	return overridden, hac.setStopDeadline(ctx, pod)
+}
+
+func (hac *HAController) evictOrDelete(ctx context.Context, pod *v1.Pod, try attempt, options metav1.DeleteOptions) (overridden Reason, err error) {
 	evictErr := hac.write(ctx, func(ctx context.Context) error {
 		return hac.postEviction(ctx, &policyv1.Eviction{
 			ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name}, DeleteOptions: &options,
@@ -252,11 +278,14 @@ func (hac *HAController) postEviction(ctx context.Context, eviction *policyv1.Ev
 // evictGrace caps the pod's grace period at limit. It is at least a second, because 0 would delete the
 // object while the containers still run.
 func evictGrace(pod *v1.Pod, limit time.Duration) time.Duration {
-	grace := defaultGrace
+	return max(min(graceOf(pod), limit), time.Second).Truncate(time.Second)
+}
+
+func graceOf(pod *v1.Pod) time.Duration {
 	if s := pod.Spec.TerminationGracePeriodSeconds; s != nil {
-		grace = time.Duration(*s) * time.Second
+		return time.Duration(*s) * time.Second
 	}
-	return max(min(grace, limit), time.Second).Truncate(time.Second)
+	return defaultGrace
 }
 
 // byAdmission matches how the API server words a denial by a webhook or policy, which may have any status code.

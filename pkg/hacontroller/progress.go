@@ -139,7 +139,7 @@ func (p *progress) observe(op *operation, l *live) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, pod := range op.pods {
-		if pod.DeletionTimestamp != nil && p.evictions[pod.UID].attempts > 0 {
+		if move.IsStopping(pod) && p.evictions[pod.UID].attempts > 0 {
 			delete(p.evictions, pod.UID) // another client has deleted it, and its time to stop begins now
 		}
 		p.podNames.Insert(move.PodName(pod))

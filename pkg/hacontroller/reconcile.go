@@ -32,9 +32,15 @@ type result struct {
 	requeueAfter time.Duration
 }
 
-// reconcile reads a node live, decides the next step of each operation, and runs those steps. The
-// table lists them in order.
+// reconcile does all that is due on a node.
 func (hac *HAController) reconcile(ctx context.Context, node string) (result, error) {
+	removeErr := hac.removeStoppedPods(ctx, node)
+	r, err := hac.reconcileOperations(ctx, node)
+	return r, errors.Join(err, removeErr)
+}
+
+// reconcileOperations reads a node live, decides the next step of each operation, and runs those steps.
+func (hac *HAController) reconcileOperations(ctx context.Context, node string) (result, error) {
 	l, ops, err := hac.loadOperations(ctx, node)
 	if err != nil {
 		return result{}, err
@@ -64,38 +70,7 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 		hac.holdSilentNodes(ctx, node)
 	}
 
-	steps := map[step]func(context.Context, *live, *operation) error{
-		stepHold: func(context.Context, *live, *operation) error { return holdErr },
-		// The node responds: its kubelet stops the pods and unmounts.
-		stepEvict:   hac.evictPods,
-		stepDrained: hac.awaitDetach,
-		// The node has failed, or does not stop the pods.
-		stepReady:       hac.signalReady,
-		stepRecord:      hac.record,
-		stepFence:       hac.fence,
-		stepPeers:       hac.signalFenced,
-		stepPods:        hac.removePods,
-		stepAttachments: hac.removeAttachments,
-		// In place of any of these.
-		stepRefuse: hac.refuseOperation,
-	}
-
-	stepErr := forEach(ctx, hac.metrics, ops, func(op *operation) (err error) {
-		// These steps end earlier refusals. An eviction ends them only once it is accepted.
-		if slices.Contains([]step{stepHold, stepFence, stepPods}, op.next.step) {
-			for _, pod := range op.pods {
-				hac.refused.Forget(pod.UID)
-			}
-		}
-
-		op.show(l) // the hold may have changed its step
-		logStep(ctx, op)
-		if run := steps[op.next.step]; run != nil {
-			err = run(ctx, l, op)
-		}
-		hac.reportStep(ctx, op, err)
-		return err
-	})
+	stepErr := hac.runSteps(ctx, l, ops, holdErr)
 
 	nodeErr := cmp.Or(hac.syncVolumesInUse(ctx, l), hac.dropOutOfService(ctx, l))
 	releaseErr := hac.syncRelease(ctx, l, ops)
@@ -117,6 +92,42 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 		r.requeueAfter = min(r.requeueAfter, cmp.Or(op.next.wait, r.requeueAfter))
 	}
 	return r, errors.Join(stepErr, nodeErr)
+}
+
+// runSteps runs the next step of each operation. The table lists them in order.
+func (hac *HAController) runSteps(ctx context.Context, l *live, ops []*operation, holdErr error) error {
+	steps := map[step]func(context.Context, *live, *operation) error{
+		stepHold: func(context.Context, *live, *operation) error { return holdErr },
+		// The node responds: its kubelet stops the pods and unmounts.
+		stepEvict:   hac.evictPods,
+		stepDrained: hac.awaitDetach,
+		// The node has failed, or does not stop the pods.
+		stepReady:       hac.signalReady,
+		stepRecord:      hac.record,
+		stepFence:       hac.fence,
+		stepPeers:       hac.signalFenced,
+		stepPods:        hac.removePods,
+		stepAttachments: hac.removeAttachments,
+		// In place of any of these.
+		stepRefuse: hac.refuseOperation,
+	}
+
+	return forEach(ctx, hac.metrics, ops, func(op *operation) (err error) {
+		// These steps end earlier refusals. An eviction ends them only once it is accepted.
+		if slices.Contains([]step{stepHold, stepFence, stepPods}, op.next.step) {
+			for _, pod := range op.pods {
+				hac.refused.Forget(pod.UID)
+			}
+		}
+
+		op.show(l) // the hold may have changed its step
+		logStep(ctx, op)
+		if run := steps[op.next.step]; run != nil {
+			err = run(ctx, l, op)
+		}
+		hac.reportStep(ctx, op, err)
+		return err
+	})
 }
 
 // logStep logs at V(4) what an operation does next, or what it waits for.

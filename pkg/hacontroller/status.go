@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -101,7 +100,7 @@ func (op *operation) shownWay(l *live, step status.Step) status.Way {
 		return "" // the machine may be on again
 	case forced:
 		return wayWhileOff(l.node)
-	case step == status.Evicting && slices.ContainsFunc(op.pods, func(pod *v1.Pod) bool { return pod.DeletionTimestamp != nil }):
+	case step == status.Evicting && slices.ContainsFunc(op.pods, move.IsStopping):
 		return status.Eviction
 	}
 	return ""

@@ -124,6 +124,8 @@ type Target struct {
 
 	// StayingPodUIDs are the pods on Node that use the volume, cannot move, and keep no other pod from moving.
 	StayingPodUIDs []types.UID `json:"-"`
+	// StopFirstUIDs are those of PodUIDs whose eviction would start a second writer. They get an activeDeadlineSeconds instead.
+	StopFirstUIDs []types.UID `json:"-"`
 	// NodeFailed is true if the move was decided for a node that does not respond. It is void once the node does.
 	NodeFailed bool `json:"-"`
 	// LostStorage is true if the node has lost all volumes that a fence of ScopeDriver would cut off. That fence may then

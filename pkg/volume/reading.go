@@ -37,7 +37,7 @@ type Condition struct {
 	Reason string `json:"reason,omitempty"`
 	// Message is for people, valid UTF-8, 1024 bytes at most.
 	Message string `json:"message,omitempty"`
-	// OnNetwork is true if the node has the volume mounted as a network filesystem.
+	// OnNetwork is true if the node has the volume mounted as a network filesystem, or by a FUSE daemon that has died.
 	OnNetwork bool `json:"onNetwork,omitempty"`
 	// OnDisk is true if it has the volume mounted as a filesystem that is for one node, such as ext4.
 	OnDisk bool `json:"onDisk,omitempty"`

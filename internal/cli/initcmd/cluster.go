@@ -175,6 +175,17 @@ func (c *cluster) hasProblem(code string) bool {
 	return slices.ContainsFunc(c.problems, func(p status.Problem) bool { return p.Code == code })
 }
 
+// findNFSClasses returns the names of the StorageClasses that have nfs: volumes. A provisioner's name does not show that.
+func (c *cluster) findNFSClasses() sets.Set[string] {
+	classes := sets.New[string]()
+	for _, pv := range c.volumes {
+		if storage := move.StorageOf(pv); storage.Driver == kube.NFSDriver {
+			classes.Insert(storage.Class)
+		}
+	}
+	return classes
+}
+
 // covers reports whether a provisioner is a driver with a CSIDriver, as far as that is known.
 func (c *cluster) covers(driver string) bool {
 	if !c.knows("csidrivers") {
@@ -226,7 +237,10 @@ func (c *cluster) claimsOf(pod *v1.Pod) (claims []move.Claim) {
 
 func (c *cluster) isWatched(pv *v1.PersistentVolume) bool {
 	source := kube.CSISource(pv)
-	return source != nil && c.covers(source.Driver)
+	if source == nil {
+		return false
+	}
+	return source.Driver == kube.NFSDriver || c.covers(source.Driver)
 }
 
 func (c *cluster) coveredPods() (pods []*v1.Pod) {

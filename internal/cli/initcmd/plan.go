@@ -70,8 +70,8 @@ func (p *planner) checkInputs() {
 	if len(p.nodes) == 0 && p.knows("nodes") {
 		p.warnings = append(p.warnings, "The cluster has no nodes. Run init again once they have joined.")
 	}
-	if len(p.csiDrivers) == 0 && p.knows("csidrivers") {
-		p.warnings = append(p.warnings, "The cluster has no CSIDriver, so no pod can be protected. Run init again once your storage is installed.")
+	if len(p.csiDrivers) == 0 && p.knows("csidrivers") && p.findNFSClasses().Len() == 0 {
+		p.warnings = append(p.warnings, "The cluster has no CSIDriver and no nfs: volume, so no pod can be protected. Run init again once your storage is installed.")
 	}
 	if p.agent != "" && p.agent != outletAgent && !p.usesAgent(p.agent) {
 		p.warnings = append(p.warnings, "--agent="+p.agent+" has no effect, because it applies only to nodes whose provider ID names no known platform.")

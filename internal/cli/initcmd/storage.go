@@ -19,18 +19,31 @@ import (
 
 const confirmOff = "kubectl ha-sidecar confirm-off NODE"
 
+const withoutAttachments = " Kubernetes replaces the pods of a Deployment or a Job after about 6 minutes, unless the claim is ReadWriteOncePod. " +
+	"In enforce, ha-sidecar prevents that while the machine answers. A machine that is only cut off from the cluster can still be a second writer."
+
 func (p *planner) checkClasses() {
 	staysWithoutFence := "The pods of a hung or dead node stay until its machine is known to be off: stop it, and run " + confirmOff + "."
 	if len(p.entries) > 0 {
 		staysWithoutFence = "The pods of a hung or dead node need the power fence. If that gets no answer, they stay until you check the machine and run " + confirmOff + "."
 	}
+
+	nfsClasses := p.findNFSClasses()
+	if nfsClasses.Len() > 0 {
+		p.found = append(p.found, "The cluster has nfs: volumes. A pod whose mount goes stale is replaced, which needs no fence.")
+		p.unprotected = append(p.unprotected, "An nfs: volume has no storage fence. "+staysWithoutFence+withoutAttachments)
+	}
+
 	var found, unprotected groups
 	for _, class := range p.classes {
 		driver := classfence.DriverOf(class)
+		if nfsClasses.Has(class.Name) && !p.covers(driver) {
+			continue
+		}
+
 		withoutFence := staysWithoutFence
 		if !kube.AttachRequired(driver, p.csiDrivers[driver]) {
-			withoutFence += " Kubernetes replaces the pods of a Deployment or a Job after about 6 minutes, unless the claim is ReadWriteOncePod. " +
-				"In enforce, ha-sidecar prevents that while the machine answers. A machine that is only cut off from the cluster can still be a second writer."
+			withoutFence += withoutAttachments
 		}
 
 		declared, refusal := classfence.Declared(class, "", p.csiDrivers[driver])
@@ -176,7 +189,7 @@ func (p *planner) findObstacle(pod *v1.Pod, claims []move.Claim) string {
 	case p.knows("nodes") && !p.hasOtherNode(pod, claims):
 		return "no other node can use the volume, which is local or in a zone with one node."
 	case !slices.ContainsFunc(claims, func(c move.Claim) bool { return c.Ours }):
-		return "no volume belongs to a driver with a CSIDriver."
+		return "no volume is an nfs: volume, or belongs to a driver with a CSIDriver."
 	case owner == move.Ownerless:
 		return "no controller would create a successor. If an operator does, annotate the pod " + volume.AnnotationAllowOwnerless + "=true."
 	case owner != "":

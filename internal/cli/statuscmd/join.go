@@ -9,6 +9,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // Summarize returns the status of all namespaces, and the exit code that the command has for it.
@@ -43,6 +44,7 @@ func join(reports []status.Report, about subject) status.Status {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	}
 	slices.SortStableFunc(all, compare)
+	installed := move.Subject{Sidecar: !slices.ContainsFunc(s.Instances, func(in status.Instance) bool { return in.Name == volume.ClusterName })}
 	for len(all) > 0 {
 		n := 1
 		for n < len(all) && compare(all[0], all[n]) == 0 {
@@ -54,7 +56,7 @@ func join(reports []status.Report, about subject) status.Status {
 			pod = joinPod(pod, other)
 		}
 		// Each survey has all stateful pods, whatever their driver.
-		if pod, all = withUnwatched(pod, n >= surveys), all[n:]; about.namespace == "" || pod.Namespace == about.namespace {
+		if pod, all = withUnwatched(pod, installed, n >= surveys), all[n:]; about.namespace == "" || pod.Namespace == about.namespace {
 			s.Pods = append(s.Pods, pod)
 			s.Protection.Add(&pod)
 		} else {
@@ -118,7 +120,7 @@ func lacksFence(reason string) bool {
 }
 
 // withUnwatched gives a pod the outcomes that no installation has. complete is false if one has not reported the pod.
-func withUnwatched(pod status.Pod, complete bool) status.Pod {
+func withUnwatched(pod status.Pod, installed move.Subject, complete bool) status.Pod {
 	missing := status.Outcome{
 		Result: status.Unknown, Reason: string(status.Unknown),
 		Message: "no ha-sidecar has a forecast for all volumes of pod " + pod.Namespace + "/" + pod.Name + " now",
@@ -126,7 +128,7 @@ func withUnwatched(pod status.Pod, complete bool) status.Pod {
 	}
 	if complete && len(pod.Unwatched) > 0 {
 		missing = status.Outcome{
-			Result: status.Blocked, Reason: string(move.NotWatched), Remedy: move.NotWatched.Forecast().Remedy,
+			Result: status.Blocked, Reason: string(move.NotWatched), Remedy: installed.Reword(move.NotWatched.Forecast().Remedy),
 			Message: "no ha-sidecar watches the volume of claim " + strings.Join(pod.Unwatched, ", "),
 		}
 	}

@@ -28,6 +28,9 @@ const (
 	// slowMountFactor replaces that while the driver may still be at work, as in a check of the filesystem. The first such
 	// error comes only with the kubelet's timeout of two minutes.
 	slowMountFactor = 12
+
+	// eventBurst is how many events of one pod a kubelet sends, before it drops all but one in five minutes.
+	eventBurst = 25
 )
 
 // beforeCode precedes the driver's status code, in an error of gRPC or of our own attacher.
@@ -46,7 +49,7 @@ var reasonsAfterMount = []string{"Pulling", "Pulled", "Started", "FailedCreatePo
 // lastingMountError returns the last error of a mount that has failed for long enough by the kubelet's clock, and a
 // summary of all its errors. Otherwise the message is empty. While the driver refuses to attach the volume, those errors
 // count too.
-func lastingMountError(events []v1.Event, w mountWait, attachErr *storagev1.VolumeError, confirmAfter time.Duration) (message string, errs volume.MountErrors) {
+func lastingMountError(events []v1.Event, w mountWait, attachErr *storagev1.VolumeError, confirmAfter time.Duration, now time.Time) (message string, errs volume.MountErrors) {
 	events = slices.DeleteFunc(slices.Clone(events), func(e v1.Event) bool { return e.InvolvedObject.UID != w.uid })
 	mountedAt := lastMountedAt(events)
 
@@ -76,6 +79,14 @@ func lastingMountError(events []v1.Event, w mountWait, attachErr *storagev1.Volu
 	}
 	errs.NoPlugin = noPlugin.MatchString(message)
 
+	// Four volumes use up the burst in half a minute. The pod still waits, so the silence after that is no sign of success.
+	// The kubelet retries them together, so the few events that pass stand for all.
+	failsUntil := errs.Last
+	if count, last := countMountErrors(events, mountedAt); count >= eventBurst && message != "" {
+		errs.Last = move.Latest(errs.Last, last)
+		failsUntil = move.Latest(errs.Last, now)
+	}
+
 	// kube-controller-manager's events repeat the error in the VolumeAttachment, while the attacher backs off for minutes.
 	errs.Tried = errs.Last
 	if attachErr != nil && answerOfDriver.MatchString(attachErr.Message) {
@@ -88,10 +99,21 @@ func lastingMountError(events []v1.Event, w mountWait, attachErr *storagev1.Volu
 	}
 
 	// Mounts often fail for a while and then succeed, for example while an attach is under way.
-	if errs.Last.Sub(errs.First) <= needed {
+	if failsUntil.Sub(errs.First) <= needed {
 		return "", errs
 	}
 	return message, errs
+}
+
+// countMountErrors counts the failed mounts of all of a pod's volumes since a time, and returns when the last one was.
+func countMountErrors(events []v1.Event, since time.Time) (count int32, last time.Time) {
+	for i := range events {
+		if e := &events[i]; isMountError(e) && e.LastTimestamp.After(since) {
+			count += max(e.Count, 1)
+			last = move.Latest(last, e.LastTimestamp.Time)
+		}
+	}
+	return count, last
 }
 
 // laterMountErrors returns the more recent of two summaries. It keeps a timeout of either one, because the event about

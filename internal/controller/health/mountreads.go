@@ -94,7 +94,7 @@ func (m *Monitor) judgeMount(w mountWait, mounts podMounts) []volume.Reading {
 		return []volume.Reading{reading}
 	}
 
-	message, errs := lastingMountError(mounts.events, w, m.attachError(w), m.cfg.ConfirmAfter)
+	message, errs := lastingMountError(mounts.events, w, m.attachError(w), m.cfg.ConfirmAfter, mounts.readAt)
 	if message == "" {
 		return nil
 	}

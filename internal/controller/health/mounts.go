@@ -20,7 +20,7 @@ import (
 )
 
 // The node monitor checks only mounted volumes, so a pod's events about failed attaches and mounts count as a report of
-// their own. It shows the pod as down. Whether the pod also moves is for the planner to decide, and by default it does not.
+// their own. It shows the pod as down. Whether the pod also moves is for the planner to decide.
 
 // reasonMountFails is the reason of the condition made from those events.
 const reasonMountFails = "MountFails"

@@ -274,7 +274,7 @@ func TestOnlyAnAnswerOfTheDriverDatesTheLastAttemptToAttach(t *testing.T) {
 			event := failedMount(pod, "a", `AttachVolume.Attach failed for volume "pv" : `+c.err.Message, 0, lastEvent)
 			event.Reason = reasonFailedAttach
 
-			_, errs := lastingMountError([]v1.Event{*event}, mountWait{uid: pod.UID, pv: "pv"}, &c.err, time.Second)
+			_, errs := lastingMountError([]v1.Event{*event}, mountWait{uid: pod.UID, pv: "pv"}, &c.err, time.Second, time.Now())
 			if want := t0.Add(c.tried); !errs.Tried.Equal(want) {
 				t.Errorf("tried at %s, want %s", errs.Tried, want)
 			}
@@ -292,7 +292,7 @@ func TestAttachThatDoesNotReachTheDriverSaysNothingOfTheNode(t *testing.T) {
 		event := failedMount(pod, "a", `AttachVolume.Attach failed for volume "pv" : `+message, 0, 2*time.Minute)
 		event.Reason = reasonFailedAttach
 
-		_, errs := lastingMountError([]v1.Event{*event}, mountWait{uid: pod.UID, pv: "pv"}, &storagev1.VolumeError{Message: message}, time.Second)
+		_, errs := lastingMountError([]v1.Event{*event}, mountWait{uid: pod.UID, pv: "pv"}, &storagev1.VolumeError{Message: message}, time.Second, time.Now())
 		if errs.NoPlugin != noPlugin {
 			t.Errorf("%s: NoPlugin is %t", message, errs.NoPlugin)
 		}

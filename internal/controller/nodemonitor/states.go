@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -263,6 +264,19 @@ func (v *volumeState) recovered(now time.Time) bool {
 	return !v.recoveredAt.IsZero() && now.Sub(v.recoveredAt) < keepRecovered
 }
 
+// isShare reports whether another node may mount the volume before this one has unstaged it. That also holds for a FUSE
+// mount that is broken, because its daemon has no writes left to flush.
+func (v *volumeState) isShare() bool {
+	return slices.ContainsFunc(v.targets, func(t target) bool {
+		if t.mount == nil {
+			return false
+		}
+		isFUSE := t.mount.FSType == "fuse" || strings.HasPrefix(t.mount.FSType, "fuse.")
+		isDeadFUSE := isFUSE && v.damage() != nil && v.damage().Reason == ReasonMountBroken
+		return isDeadFUSE || move.IsNetworkFilesystem(t.mount.FSType)
+	})
+}
+
 func (v *volumeState) isOnDisk() bool {
 	return slices.ContainsFunc(v.targets, func(t target) bool { return t.mount != nil && move.IsDiskFilesystem(t.mount.FSType) })
 }
@@ -287,7 +301,7 @@ func (s *states) report(now time.Time) (reports []volume.VolumeReport) {
 		switch {
 		case v.condition != nil:
 			c := *v.condition
-			c.OnNetwork = slices.ContainsFunc(v.targets, func(t target) bool { return t.mount != nil && move.IsNetworkFilesystem(t.mount.FSType) })
+			c.OnNetwork = v.isShare()
 			c.OnDisk = v.isOnDisk()
 			byCondition[c] = append(byCondition[c], handle)
 		case v.recovered(now):

@@ -19,6 +19,8 @@ type Finding struct {
 	ByFence bool
 	// KeepsPod is true if deleting the pod would do harm, so that status must not print that command.
 	KeepsPod bool
+	// StopsFirst is true if deleting the pod would start a second writer, so that the remedy must stop it in another way.
+	StopsFirst bool
 	// Until is when the finding may expire. It is zero if only a change in the cluster can end it.
 	Until time.Time
 	// Pod is the one that the remedy restarts or deletes, as NAMESPACE/NAME, if other pods wait for it.

@@ -197,18 +197,31 @@ func Writable(pod *v1.Pod) sets.Set[string] {
 }
 
 // Unordered explains why the successor of a pod must not mount a volume that has no VolumeAttachment, or
-// returns "". A ReplicaSet starts the successor at once, and even a StatefulSet does not wait until the old
-// node has unstaged the volume. onNetwork is true if it is known to be a network filesystem.
-func Unordered(pod *v1.Pod, pv *v1.PersistentVolume, onNetwork bool) string {
+// returns "". Even a StatefulSet does not wait until the old node has unstaged the volume. onNetwork is true if it is
+// known to be a network filesystem.
+func (r Reader) Unordered(pod *v1.Pod, pv *v1.PersistentVolume, onNetwork bool) string {
 	switch {
 	case Allows(pod, volume.AnnotationAllowUnsafe):
 		return ""
 	case !IsShare(pv, onNetwork):
 		return fmt.Sprintf("PersistentVolume %s of pod %s has no VolumeAttachment, and is not known to be a network filesystem", pv.Name, PodName(pod))
-	case !isForManyNodes(pv) && !IsOwnedBy(pod, "StatefulSet"):
+	case isForManyNodes(pv), IsOwnedBy(pod, "StatefulSet"), !r.AdmitsSecondWriter(pod):
+		return ""
+	case !isReplica(pod):
 		return fmt.Sprintf("PersistentVolume %s has no VolumeAttachment and is for one node, and the successor of pod %s may start before the pod has stopped", pv.Name, PodName(pod))
+	case r.sharesOnItsNode(pod, pv) && !r.IsConfined(pod):
+		return fmt.Sprintf("PersistentVolume %s has no VolumeAttachment and is for one node, and the successor of pod %s may start on another node than the volume's other pods", pv.Name, PodName(pod))
 	}
 	return ""
+}
+
+// sharesOnItsNode reports whether other pods run with a pod's volume, and all of them on its node. If one runs elsewhere,
+// two nodes have the volume already.
+func (r Reader) sharesOnItsNode(pod *v1.Pod, pv *v1.PersistentVolume) bool {
+	others := slices.DeleteFunc(slices.Clone(r.Users(pv)), func(other *v1.Pod) bool {
+		return other.UID == pod.UID || other.Spec.NodeName == "" || kube.Finished(other)
+	})
+	return len(others) > 0 && !slices.ContainsFunc(others, func(other *v1.Pod) bool { return other.Spec.NodeName != pod.Spec.NodeName })
 }
 
 // IsShare reports whether a CSI volume is known to be a network filesystem.

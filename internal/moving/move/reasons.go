@@ -14,6 +14,7 @@ const (
 	NotAttached          Reason = "NotAttached"
 	NotMonitored         Reason = "NotMonitored"
 	NotWatched           Reason = "NotWatched"
+	InlineVolumeFails    Reason = "InlineVolumeFails"
 	OnlyObserving        Reason = "OnlyObserving"
 	NoAnswer             Reason = "NoAnswer"
 	Paused               Reason = "Paused"

@@ -23,6 +23,7 @@ const (
 	Resume
 	Reboot
 	AddNode
+	RestartPod
 )
 
 // Row has all that depends on a reason. Events, status and docs/reference/reasons.md are made from the rows.

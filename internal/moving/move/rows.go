@@ -34,6 +34,8 @@ const (
 	fenceVolume   = "if `kubectl ha-sidecar fence test` passes for " + AnyClass + ", declare its fence, unless the test has done so"
 	declareFence  = "run `kubectl ha-sidecar fence test` for " + AnyClass + ", and declare the fence that passes, unless the test has done so; if none does, set up the power fence (cluster.power)"
 	deletePod     = "delete the pod, since only its eviction is denied"
+	stopPod       = "stop the pod by setting its activeDeadlineSeconds to 1"
+	watchVolume   = "move its data to a volume of a CSI driver or to an nfs: volume; if it has one, add that driver to --drivers (cluster.drivers in the chart)"
 	rebootNode    = "if all other nodes work, drain and reboot the node"
 	checkCommon   = "check what these nodes have in common, such as the storage system or the network"
 )
@@ -69,12 +71,20 @@ var withoutStorageFence = strings.NewReplacer(
 // WithoutStorageFence rewords a remedy for storage that is known to have no fence.
 func WithoutStorageFence(remedy string) string { return withoutStorageFence.Replace(remedy) }
 
+// withoutDeletion rewords a remedy for a pod whose deletion would start a second writer.
+var withoutDeletion = strings.NewReplacer(
+	deletePod, stopPod+", since a deletion would start a second writer",
+	rebootNode, "if all other nodes work, reboot the node; do not drain it or delete the pod, which would start a second writer",
+	"delete the pod", stopPod,
+)
+
 // AddReplica is the remedy for an ha-sidecar that would die with a node.
 const AddReplica = "run two replicas on different nodes (replicas in the chart)"
 
 // besideDriver rewords the ways out whose settings a sidecar does not have.
 var besideDriver = strings.NewReplacer(
 	declareFence, setFence,
+	watchVolume, "if it is a CSI volume or an nfs: volume, install ha-sidecar cluster",
 	fenceVolume, "if `kubectl ha-sidecar fence test` passes for "+AnyClass+", set --fence (failover.fence in the chart)",
 	AddReplica, "run two replicas on different nodes; in a driver's own pod, only if its manifests give all sidecars --leader-election",
 )
@@ -93,7 +103,12 @@ var rows = slices.Concat(waits, []Row{
 		Reason: NotWatched, Effect: Refuses, EndsIfOff: true,
 		Meaning:    "no ha-sidecar watches a volume of the pod",
 		Remedy:     "repair the node; ha-sidecar does not move this pod",
-		Prevention: "if it is a CSI volume, install ha-sidecar cluster or add its driver to --drivers (cluster.drivers in the chart)",
+		Prevention: watchVolume,
+	},
+	{
+		Reason: InlineVolumeFails, Effect: Refuses, Action: RestartPod,
+		Meaning: "an inline nfs: volume of the pod fails, and only pods with a PersistentVolume are moved",
+		Remedy:  "check that the NFS server exports the path, and then restart the pod, which mounts it again; to have that done for you, put the share into a PersistentVolume",
 	},
 
 	// The operator's settings.
@@ -126,8 +141,8 @@ var rows = slices.Concat(waits, []Row{
 	{
 		Reason: UnorderedMounts, Effect: Refuses,
 		Meaning:    "nothing keeps the pod's successor from mounting a volume that the old node still writes",
-		Remedy:     "restore the node's path to the storage; or drain the node by hand, or " + acceptTwoMounts,
-		Prevention: "run the pod in a StatefulSet, which starts no successor before the pod has stopped; or " + acceptTwoMounts,
+		Remedy:     "if the node has lost its path to the storage, restore it; if the mount is broken, scale the volume's workloads to zero, and up again once their pods are gone; or " + acceptTwoMounts,
+		Prevention: "run the pod in a StatefulSet, or in a Deployment with a claim of its own; or " + acceptTwoMounts,
 	},
 	{
 		Reason: SecondWriter, Effect: Refuses,

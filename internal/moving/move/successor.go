@@ -28,6 +28,14 @@ func WaitsForMounts(pod *v1.Pod) bool {
 	return !HasStarted(pod)
 }
 
+// HasEverRun reports whether any container of a pod has run, even an init container before a reboot of its node.
+func HasEverRun(pod *v1.Pod) bool {
+	hasRun := func(s v1.ContainerStatus) bool {
+		return s.State.Running != nil || s.State.Terminated != nil || s.LastTerminationState.Terminated != nil
+	}
+	return pod.Status.Phase != v1.PodPending || slices.ContainsFunc(pod.Status.InitContainerStatuses, hasRun)
+}
+
 // Runs reports whether all containers of a pod run, which shows that its storage works.
 func Runs(pod *v1.Pod) bool {
 	if !HasStarted(pod) || pod.DeletionTimestamp != nil {

@@ -87,15 +87,27 @@ func (f Finding) WayOut(s Subject, pod *v1.Pod) (remedy, command string) {
 		command = "kubectl uncordon " + s.Node
 	case row.Action == Resume && s.NodePaused:
 		command = "kubectl annotate node " + s.Node + " " + volume.AnnotationPaused + "-"
-	case row.Action == DeletePod && !f.KeepsPod && pod.Spec.NodeName == s.Node && pod.DeletionTimestamp == nil:
+	case f.KeepsPod, pod.Spec.NodeName != s.Node, IsStopping(pod):
+		// The commands below replace the pod.
+	case row.Action == DeletePod:
 		return f.deleteWayOut(s, pod)
+	case row.Action == RestartPod:
+		command = f.replaceCommand(pod)
 	}
 	return f.RemedyFor(s), command
 }
 
+// replaceCommand returns the command that gets a pod a successor.
+func (f Finding) replaceCommand(pod *v1.Pod) string {
+	if f.StopsFirst {
+		return fmt.Sprintf(`kubectl patch pod -n %s %s -p '{"spec":{"activeDeadlineSeconds":%d}}'`, pod.Namespace, pod.Name, StopDeadline)
+	}
+	return "kubectl delete pod -n " + pod.Namespace + " " + pod.Name
+}
+
 // deleteWayOut moves a pod by hand. That costs a cordon, unless the node is held.
 func (f Finding) deleteWayOut(s Subject, pod *v1.Pod) (remedy, command string) {
-	command = "kubectl delete pod -n " + pod.Namespace + " " + pod.Name
+	command = f.replaceCommand(pod)
 
 	switch {
 	case s.NodeHeld, s.NodeCordoned:
@@ -130,6 +142,9 @@ func (f Finding) WayOutWith(next Finding, s Subject, pod *v1.Pod) (remedy, comma
 func (f Finding) RemedyFor(s Subject) string {
 	row := f.Reason.Row()
 	remedy := s.Reword(cmp.Or(f.Remedy, row.Remedy))
+	if f.StopsFirst {
+		remedy = withoutDeletion.Replace(remedy)
+	}
 	if f.Pod != "" {
 		remedy = strings.Replace(remedy, "delete the pod", "delete pod "+f.Pod, 1)
 	}

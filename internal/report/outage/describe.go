@@ -96,8 +96,11 @@ func (t *Tracker) describe(o *outage, e explanation, subject move.Subject, now t
 
 // addRemedy adds the remedy of a blocked outage, and the command that applies it if there is one.
 func (t *Tracker) addRemedy(out *status.Outage, o *outage, e explanation, subject move.Subject) {
-	why := e.shown()
-	if next := e.nextObstacle; next.Reason != "" && next.Reason != why.Reason {
+	why, next := e.shown(), e.nextObstacle
+	why.StopsFirst = t.stopsFirst(o)
+	next.StopsFirst = why.StopsFirst
+
+	if next.Reason != "" && next.Reason != why.Reason {
 		out.Message += ". Also, " + next.Explanation()
 		out.Remedy, out.Command = why.WayOutWith(next, subject, o.pod)
 	} else {

@@ -34,7 +34,7 @@ func (t *Tracker) findDown(evidence volume.NodeEvidence) map[string]outage {
 
 	// If several candidates name the same pod, the first one explains its outage.
 	candidates := slices.Concat(
-		hit, t.onFailedVolumes(), t.ofOpenRecords(), waiting, t.waitingForMoves(), t.notReadySinceReturn(),
+		hit, t.onFailedVolumes(), t.onFailedInlineVolumes(), t.ofOpenRecords(), waiting, t.waitingForMoves(), t.notReadySinceReturn(),
 		t.missingReplicas(), t.missingOrdinals(waiting), t.stuck(),
 	)
 
@@ -254,14 +254,22 @@ func (t *Tracker) hasLostItsVolumes(o outage) bool {
 	return isReplaced && podstate.HasEphemeralVolume(o.pod) && len(t.reader.VolumesOf(o.pod)) == 0
 }
 
-// isListed reports whether this installation reports the outage. That includes the pods on a dead node which no
-// installation moves, as with a local volume, because nothing else would page for them.
+// isListed reports whether this installation reports the outage. That includes the pods which no installation moves, as
+// with a local volume, if their node is dead or their volume does not mount. Nothing else would page for them.
 func (t *Tracker) isListed(o outage) bool {
+	owner := t.owningPod(o.pod)
+	if o.inline != nil {
+		return !move.IsChosen(t.reader.CheckScope(o.pod, owner).Reason)
+	}
+
+	cannotMount := t.cfg.Drivers.IsCluster() && o.kind == status.Stuck && o.pod.Spec.NodeName != "" && move.WaitsForMounts(o.pod)
+	listsUnwatched := o.kind == status.DeadNode || cannotMount
+
 	isWatched := t.isOurs
-	if o.kind == status.DeadNode && !slices.ContainsFunc(t.reader.VolumesOf(o.pod), t.isOfOtherInstallation) {
+	if listsUnwatched && !slices.ContainsFunc(t.reader.VolumesOf(o.pod), t.isOfOtherInstallation) {
 		isWatched = func(*v1.PersistentVolume) bool { return true }
 	}
-	return t.reader.Covers(o.pod, t.owningPod(o.pod), isWatched)
+	return t.reader.Covers(o.pod, owner, isWatched)
 }
 
 // isOfOtherInstallation reports whether another ha-sidecar may move a volume. A sidecar must assume that of each other

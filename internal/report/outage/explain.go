@@ -211,6 +211,8 @@ func (e explanation) withFenceWait(w status.Wait) explanation {
 func (t *Tracker) explainByObjects(o *outage) explanation {
 	starting := explanation{step: status.Starting}
 	switch local := t.findLocalVolume(o); {
+	case o.inline != nil:
+		return explainInlineFailure(o)
 	case local != nil:
 		return explainLocalVolume(o, local)
 	case o.gone:
@@ -218,7 +220,7 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 	case o.runsTwice:
 		return explanation{step: status.Refused, final: true}.because(move.SecondWriter,
 			"the pod may still write its volume on node "+o.node+", and "+podstate.DescribeOwner(o.pod)+" has started a second copy on another node")
-	case o.pod.Spec.NodeName == o.node && !o.stayed && !slices.ContainsFunc(t.reader.VolumesOf(o.pod), t.isOurs):
+	case o.pod.Spec.NodeName == o.node && !o.stayed && o.kind != status.Stuck && len(t.ourVolumesOf(o.pod)) == 0:
 		return explanation{step: status.Refused, why: move.Finding{
 			Reason: move.NotWatched, Detail: move.Join(", and ", o.detail, "ha-sidecar watches no volume of the pod, so it does not move it"),
 		}}

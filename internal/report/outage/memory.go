@@ -24,6 +24,10 @@ func (t *Tracker) recall(found map[string]outage, evidence volume.NodeEvidence) 
 	// A failure may leave no trace in the objects while its pod has not recovered, as when Kubernetes has replaced it.
 	for _, name := range slices.Sorted(maps.Keys(last)) {
 		earlier := last[name]
+		if earlier.inline != nil {
+			continue // it ends with the node monitor's report
+		}
+
 		earlier.pod, earlier.gone = t.refresh(earlier.pod)
 		earlier.stayed = earlier.isActive() && !earlier.isSuccessor && earlier.kind != status.Stuck
 

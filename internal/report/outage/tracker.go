@@ -8,7 +8,7 @@
 //
 // Which pods are down follows from the objects, and Prometheus keeps the time of their page (ADR 64). The files are:
 //
-//	down.go        finds the pods that are down, with stuck.go, missing.go and the indexes of troubled.go
+//	down.go        finds the pods that are down, with stuck.go, missing.go, inline.go and the indexes of troubled.go
 //	recovery.go    has the rule for when an outage ends, with the facts of owners.go
 //	pager.go       has the rules for when it pages, with the facts of maintenance.go and workload.go
 //	memory.go      adds what only a running leader knows, which can bring a page forward
@@ -125,6 +125,7 @@ type Tracker struct {
 	podsOn, podsOfClaim                         kube.Index[v1.Pod]
 	attachmentsOn, attachmentsOf, attachmentsAt kube.Index[storagev1.VolumeAttachment]
 	recorded                                    kube.Index[v1.PersistentVolume]
+	nfsReports                                  kube.Index[storagev1.CSINode]
 	durations                                   *metrics.HistogramVec
 	// last has the outages of the last check, by pod. Only Run replaces it, so that asking changes nothing.
 	last atomic.Pointer[map[string]outage]
@@ -176,6 +177,8 @@ type failure struct {
 	confirmed time.Time
 	// before is the state that the pod had before the failure. The outage ends when a pod reaches it again.
 	before status.PodState
+	// inline is the condition of an inline nfs: volume, if that is what fails.
+	inline *volume.Condition
 }
 
 const byNode = "ha-sidecar/outage/node"
@@ -200,7 +203,7 @@ func New(cfg Config) (*Tracker, error) {
 	t.checkedAt.Store(&time.Time{})
 	t.missingObjects.Store(&missingObjects{})
 
-	var errs [19]error
+	var errs [20]error
 	t.podsOn, errs[0] = kube.NewIndex(pods, byNode, indexStatefulPod)
 	t.podsOfClaim, errs[1] = kube.PodsByClaim(pods)
 	t.attachmentsOn, errs[2] = kube.NewIndex(attachments, byNode, func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })
@@ -220,6 +223,7 @@ func New(cfg Config) (*Tracker, error) {
 	t.nodesHeldFor, errs[16] = kube.NewIndex(core.Nodes().Informer(), "ha-sidecar/outage/held", t.indexHeldVolumes)
 	_, errs[17] = pods.AddEventHandler(kube.OnChange(t.noteRemoval))
 	_, errs[18] = t.statefulSets.AddEventHandler(kube.OnChange(t.noteRemoval))
+	t.nfsReports, errs[19] = kube.NewIndex(cfg.Informers.Storage().V1().CSINodes().Informer(), "ha-sidecar/outage/nfs", indexNFSReport)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("creating the tracker of outages: %w", err)
 	}

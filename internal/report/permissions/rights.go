@@ -122,5 +122,5 @@ var Moving = []Right{
 	{Resource: "volumeattachments.storage.k8s.io", Verbs: "patch delete"},
 }
 
-// Tolerations is what keeping Kubernetes from starting a second writer needs.
+// Tolerations is what keeping Kubernetes from starting a second writer needs, on a failed node and in a move.
 var Tolerations = []Right{{Resource: "pods", Verbs: "patch"}}

@@ -68,7 +68,8 @@ func (s *Surveyor) addFate(p *status.Pod, pod *v1.Pod, fate move.Fate) {
 	// A pod whose volumes are not ours has no outcome, but its user must know of this danger too.
 	if p.DeadNode.Result == "" && fate.SecondWriter {
 		row := move.NotWatched.Forecast()
-		p.DeadNode = status.Outcome{Result: status.Blocked, Reason: string(row.Reason), Message: row.Meaning, Remedy: row.Remedy}
+		remedy := move.Subject{Sidecar: !s.cfg.Drivers.IsCluster()}.Reword(row.Remedy)
+		p.DeadNode = status.Outcome{Result: status.Blocked, Reason: string(row.Reason), Message: row.Meaning, Remedy: remedy}
 	}
 
 	for _, o := range []*status.Outcome{&p.DeadNode, &p.Stopped, &p.PowerLoss} {

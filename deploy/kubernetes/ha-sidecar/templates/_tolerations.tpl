@@ -1,5 +1,5 @@
 {{/* ha-sidecar keeps Kubernetes from evicting a pod whose machine still runs, by removing tolerationSeconds from its
-tolerations. The right to patch pods could also change any image, so the chart never grants it without a policy. */}}
+tolerations. It stops a pod whose eviction would start a second writer, by setting activeDeadlineSeconds. The right to patch pods could also change any image, so the chart never grants it without a policy. */}}
 
 {{/* "true" unless the user has turned the roles or the policies off. */}}
 {{- define "ha-sidecar.mayLimitPodPatches" -}}
@@ -63,9 +63,9 @@ serviceAccount.driverPatchesPods is true
 {{- end -}}
 
 {{/*
-The policy .part, under which .account can only remove tolerationSeconds and restore them.
+The policy .part, under which .account can only remove tolerationSeconds, restore them, and stop a replica.
 
-  mayRemove  whether it may remove them. Otherwise it may only restore them
+  mayRemove  whether it may remove them, and stop a pod. Otherwise it may only restore them
   shared     whether the driver uses the account too
   hook       the annotations of a Helm hook, if the policy belongs to one
 */}}
@@ -129,12 +129,18 @@ The policy .part, under which .account can only remove tolerationSeconds and res
     - name: mayRemove
       expression: "variables.key == variables.own ? {{ .mayRemove }} : {{ ternary "variables.other.check('remove').allowed()" "false" .shared }}"
   validations:
-    {{- range $field, $own := dict "spec" "['tolerations']" "metadata" "['annotations', 'generation', 'managedFields', 'resourceVersion']" }}
+    {{- range $field, $own := dict "spec" "['tolerations', 'activeDeadlineSeconds']" "metadata" "['annotations', 'generation', 'managedFields', 'resourceVersion']" }}
     - expression: >-
         {{- include "ha-sidecar.onlyOwnDiffer" (dict "field" $field "isOwn" (print "k in " $own)) | nindent 8 }}{{ $lifted }}
       reason: Forbidden
       message: ha-sidecar may not change this part of a Pod's {{ $field }}. {{ $remedy }}
     {{- end }}
+    - expression: >-
+        object.spec.?activeDeadlineSeconds == oldObject.spec.?activeDeadlineSeconds ||
+        variables.mayRemove && object.spec.?activeDeadlineSeconds.orValue(0) == 1 &&
+        object.metadata.?ownerReferences.orValue([]).exists(o, o.kind in ['ReplicaSet', 'ReplicationController']){{ $lifted }}
+      reason: Forbidden
+      message: ha-sidecar may only set activeDeadlineSeconds to 1, on a ReplicaSet's Pod, and if failover.mode is enforce. {{ $remedy }}
     - expression: size(variables.changed) <= 1 && variables.mayRestore{{ $lifted }}
       reason: Forbidden
       message: ha-sidecar may change only its own annotation of a Pod. {{ $remedy }}

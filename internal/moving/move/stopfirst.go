@@ -1,0 +1,31 @@
+package move
+
+import (
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+)
+
+// A ReplicaSet creates a successor as soon as its pod is deleted. If the pod writes a ReadWriteOnce share, nothing makes
+// that successor wait, and both write until the old pod has stopped. So such a pod is not deleted, but given an
+// activeDeadlineSeconds that has passed. Its kubelet reports it as Failed only once no container runs, and the
+// ReplicaSet replaces it only then (ADR 76).
+
+// StopDeadline is the activeDeadlineSeconds that stops a pod. The API server refuses 0, and any value in the template of
+// a ReplicaSet.
+const StopDeadline int64 = 1
+
+// MustStopFirst reports whether the deletion of a running pod would start a second writer, which StopDeadline avoids.
+func (r Reader) MustStopFirst(pod *v1.Pod) bool { return isReplica(pod) && r.AdmitsSecondWriter(pod) }
+
+// HasStopDeadline reports whether a pod has been told to stop in that way.
+func HasStopDeadline(pod *v1.Pod) bool {
+	return isReplica(pod) && ptr.Deref(pod.Spec.ActiveDeadlineSeconds, 0) == StopDeadline
+}
+
+// IsStopping reports whether a pod has been told to stop in any way.
+func IsStopping(pod *v1.Pod) bool { return pod.DeletionTimestamp != nil || HasStopDeadline(pod) }
+
+// isReplica reports whether a pod's controller replaces it when it is deleted, and when it has failed.
+func isReplica(pod *v1.Pod) bool {
+	return IsOwnedBy(pod, "ReplicaSet") || IsOwnedBy(pod, "ReplicationController")
+}
