@@ -139,6 +139,13 @@ func (a *apiServer) hasReported(driver string) bool {
 	return ok
 }
 
+// forgetReport lets hasReported wait for the driver's next monitor.
+func (a *apiServer) forgetReport(driver string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	delete(a.reported, volume.NodeReportKey(driver))
+}
+
 // history returns the volume's reports, with times since its fault.
 func (a *apiServer) history(name string, faultAt time.Time) (reports []report) {
 	a.mu.Lock()

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -30,10 +31,15 @@ const (
 	together round = iota
 	serverStops
 	serverRestarts
+	// withoutDriver and serverAway have the "nfs:" volumes.
+	withoutDriver
+	serverAway
 )
 
 func allCases() []testCase {
-	return slices.Concat(filesystemCases(), iscsiCases(), multipathCases(), nvmeCases(), nfsCases("3"), nfsCases("4.2"), nfsServerCases(), teardownCases())
+	away := shared(restartServer(180))
+	return slices.Concat(filesystemCases(), iscsiCases(), multipathCases(), nvmeCases(), nfsCases("3"), nfsCases("4.2"), nfsServerCases(),
+		shareCases("3", away), shareCases("4.2", away), teardownCases())
 }
 
 // mayStall is for a pause so short that the monitor may or may not see it.
@@ -41,6 +47,9 @@ var mayStall = expectation{reasons: []string{stall}}
 
 // remountFails is the limit of a report that lets the pod return to its node.
 const remountFails = "reported as if a new mount would help"
+
+// endsEarly is the limit of a mount that works again, while the application's open file does not.
+const endsEarly = "the report ends, though the open file stays stale"
 
 // deadExt4 is read-only on Linux 6.1, and shut down on 6.12.
 func deadExt4(seconds int) expectation { return by(seconds, readOnly, mountBroken) }
@@ -160,6 +169,37 @@ func nfsServerCases() []testCase {
 		{name: "nfs4.2-grace", fault: "a restart of 5 s, and a grace period of 90 s", storage: v4, inject: grace, round: serverRestarts, outcome: ridesOut, want: mayStall},
 		{name: "nfs4.2-grace-probe", fault: "a restart of 5 s, and a grace period of 90 s", storage: v4, inject: grace, round: serverRestarts, monitor: writeProbe, outcome: ridesOut, want: by(30, stall)},
 	}
+}
+
+// shareCases have "nfs:" volumes. away stops the server for the cases of both versions.
+func shareCases(version string, away step) []testCase {
+	name, pv, stale := "share"+version, nfsShare(version, "pv"), by(20, mountBroken)
+	cases := []testCase{
+		{name: name + "-recreated", fault: "the export is recreated", storage: pv, inject: recreateExport, outcome: dead, want: stale},
+		{name: name + "-away", fault: "the server stops for 180 s", storage: pv, inject: away, round: serverAway, outcome: interrupted, want: by(30, stall)},
+		{name: name + "-beside", fault: "the export is recreated; another pod mounts it at 40", storage: pv,
+			inject: steps(recreateExport, at(40), startSuccessor, requireNeighbourUnharmed), outcome: dead, want: stale},
+		{name: name + "-beside-fsid", fault: "the export is recreated with another fsid; another pod mounts it at 40", storage: pv,
+			inject: steps(changeFSID, recreateExport, at(40), startSuccessor, requireNeighbourUnharmed), outcome: dead, want: stale},
+		{name: name + "-top", fault: "the top of an export is mounted; the export is recreated", storage: steps(pv, topOfExport),
+			inject: steps(recreateExport, at(200), requireReopenWorks), outcome: dead, limit: "not seen"},
+		{name: name + "-top-late", fault: "the top of an export is mounted; the export is removed, and recreated at 30; another pod mounts it at 40", storage: steps(pv, topOfExport),
+			inject: steps(unexport, at(30), newExport, at(40), startSuccessor), outcome: dead, want: stale, limit: endsEarly},
+		{name: name + "-name-pv", fault: "a PersistentVolume's export is recreated; another pod's inline volume has its name", storage: steps(pv, namesake("inline")),
+			inject: steps(recreateExport, requireNeighbourUnharmed), outcome: dead, want: stale},
+		{name: name + "-name-inline", fault: "an inline volume's export is recreated; another pod's PersistentVolume has its name", storage: steps(nfsShare(version, "inline"), namesake("pv")),
+			inject: steps(recreateExport, requireNeighbourUnharmed), outcome: dead, want: stale},
+		{name: name + "-unmount", fault: "the export is recreated; the kubelet unmounts it at 40", storage: pv,
+			inject: steps(openWriter, keepWriting, recreateExport, at(40), deletePod, requireReportEnds), outcome: unused, want: stale},
+		{name: name + "-hang", fault: "path cut for 95 s; another server's export is mounted at 40 and recreated at 60", storage: steps(otherServer(version), pv),
+			inject: steps(cut, at(40), breakNeighbourDuringHang, at(95), restore), outcome: ridesOut, want: by(30, stall)},
+		{name: name + "-source", fault: "none; a server and a path are spelled in several ways", storage: pv, inject: compareSources(version), outcome: ridesOut},
+	}
+	for i := range cases {
+		cases[i].monitor = cluster
+		cases[i].round = cmp.Or(cases[i].round, withoutDriver)
+	}
+	return cases
 }
 
 func teardownCases() []testCase {

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -22,7 +23,8 @@ type guest struct {
 	// nfsdcld records the NFS server's clients.
 	nfsdcld *exec.Cmd
 	// addresses and exports count those that were given out.
-	addresses, exports int
+	addresses int
+	exports   atomic.Int32
 	// monitors are those that several cases share.
 	monitors map[monitorKind]*monitor
 }
@@ -45,7 +47,7 @@ func runGuest(ctx context.Context) error {
 		return err
 	}
 	observed := map[string]observation{}
-	for _, r := range []round{serverStops, serverRestarts, together} {
+	for _, r := range []round{withoutDriver, serverAway, serverStops, serverRestarts, together} {
 		var trials []*trial
 		for _, c := range cases {
 			if c.round == r {
@@ -55,6 +57,9 @@ func runGuest(ctx context.Context) error {
 		runTogether(trials)
 		for _, t := range trials {
 			observed[t.Name] = t.observed
+		}
+		if g.stopClusterMonitor(s); s.Err != nil {
+			return s.Err
 		}
 	}
 	return sendToHost(observed)

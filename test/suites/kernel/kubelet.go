@@ -14,13 +14,23 @@ const (
 	blockDir   = kubeletDir + "/plugins/kubernetes.io/csi/volumeDevices"
 )
 
-// The volume's handle, PersistentVolume and pod all have the name of the case.
+// handle names the volume in the monitor's reports. A CSI volume's handle, PersistentVolume and pod all have the name
+// of the case.
+func (t *trial) handle() string {
+	if t.share != nil {
+		return "kubernetes.io/nfs^" + t.share.name + "/" + t.share.pod
+	}
+	return t.Name
+}
 
 func (t *trial) stagingPath() string {
 	return fmt.Sprintf("%s/plugins/kubernetes.io/csi/%s/%x/globalmount", kubeletDir, t.driver(), sha256.Sum256([]byte(t.Name)))
 }
 
 func (t *trial) podPath() string {
+	if t.share != nil {
+		return filepath.Join(kubeletDir, "pods", t.share.pod, "volumes/kubernetes.io~nfs", t.share.name)
+	}
 	if t.fsType == "" {
 		return filepath.Join(blockDir, "publish", t.Name, t.Name)
 	}
@@ -44,6 +54,10 @@ func (t *trial) volumeDataFiles() []string {
 
 // publish does what the kubelet and a driver do for a pod.
 func publish(t *trial) {
+	if t.share != nil {
+		mountShare(t)
+		return
+	}
 	if t.fsType == "" {
 		t.Write(t.podPath(), "")
 		t.Mount(t.source, t.podPath(), "", unix.MS_BIND, "")

@@ -6,6 +6,9 @@ import (
 	"os/exec"
 	"syscall"
 	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/guestos"
 )
 
 // monitorKind is how a volume's node monitor is configured. The zero value has the defaults.
@@ -17,6 +20,8 @@ const (
 	unprivileged monitorKind = "unprivileged"
 	// own has the defaults, and is started and stopped by its case.
 	own monitorKind = "own"
+	// cluster is the monitor of "ha-sidecar cluster". It checks every volume, so its cases have rounds of their own.
+	cluster monitorKind = volume.ClusterName
 )
 
 // monitor is a running "ha-sidecar node-monitor".
@@ -54,7 +59,11 @@ func startMonitor(t *trial) {
 	if t.spec.monitor == unprivileged {
 		launch = "mount -n -t tmpfs tmpfs /dev && exec setpriv --no-new-privs --bounding-set=-all,+dac_override"
 	}
-	line := fmt.Sprintf("%s ha-sidecar node-monitor --driver-name=%s --node-name=node --kubeconfig=%s", launch, t.driver(), kubeconfigPath)
+	drivers := "--driver-name=" + t.driver()
+	if t.spec.monitor == cluster {
+		drivers = "--all-drivers"
+	}
+	line := fmt.Sprintf("%s ha-sidecar node-monitor %s --node-name=node --kubeconfig=%s", launch, drivers, kubeconfigPath)
 	if t.spec.monitor == writeProbe {
 		line += " --write-probe"
 	}
@@ -62,6 +71,18 @@ func startMonitor(t *trial) {
 	cmd.Args = append(cmd.Args, line)
 	t.monitor = &monitor{cmd, t.Start(cmd)}
 	t.Await("the monitor's first report", func() bool { return t.guest.api.hasReported(t.driver()) })
+}
+
+// stopClusterMonitor keeps that monitor from probing the volumes of the next round.
+func (g *guest) stopClusterMonitor(s *guestos.Script) {
+	m := g.monitors[cluster]
+	if m == nil {
+		return
+	}
+	_ = m.cmd.Process.Kill() // if it has ended, its cases have failed
+	s.Wait(guestos.AwaitLimit, m.ended)
+	delete(g.monitors, cluster)
+	g.api.forgetReport(volume.ClusterName)
 }
 
 func terminateMonitor(t *trial) { t.Check(t.monitor.cmd.Process.Signal(syscall.SIGTERM)) }

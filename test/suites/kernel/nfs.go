@@ -23,6 +23,7 @@ func (g *guest) startNFS(s *guestos.Script) {
 	s.Set("/var/lib/nfs", "etab=", "rmtab=")
 	s.Write("/etc/exports", "")
 	s.Mkdir("/run/rpcbind")
+	s.Symlink("/usr/sbin", "/sbin") // where mount and umount look for their helpers
 	s.Exec("rpcbind")
 	s.Exec("exportfs -o rw,fsid=0,no_subtree_check,no_root_squash *:%s", exportsDir)
 	s.Exec("rpc.mountd")
@@ -42,12 +43,8 @@ func (g *guest) startNFSServer(s *guestos.Script) {
 // nfs is a directory in an export of its own.
 func nfs(version, options string) step {
 	return func(t *trial) {
-		t.Mount("tmpfs", t.Mkdir(t.exportDir()), "tmpfs", 0, "")
-		t.guest.exports++
-		t.fsid = t.guest.exports
-		dir := t.Mkdir(t.exportDir() + "/volume")
-		export("rw,no_root_squash")(t)
-		address := t.newPath()
+		steps(changeFSID, newExport)(t)
+		dir, address := t.exportDir()+"/volume", t.newPath()
 		t.backing, t.fsType = filepath.Join(dir, dataFile), "nfs"
 		t.source, t.options = address+":"+dir, fmt.Sprintf("vers=3,addr=%s,%s,nolock,proto=tcp,mountproto=tcp", address, options)
 		if version != "3" {
@@ -57,6 +54,19 @@ func nfs(version, options string) step {
 		}
 	}
 }
+
+// changeFSID gives the volume's next export an fsid that no export has had.
+func changeFSID(t *trial) { t.fsid = int(t.guest.exports.Add(1)) }
+
+// newExport exports a new filesystem that has the directory "volume". It covers an earlier one at the same path.
+func newExport(t *trial) {
+	t.Mount("tmpfs", t.Mkdir(t.exportDir()), "tmpfs", 0, "")
+	t.Mkdir(t.exportDir() + "/volume")
+	export("rw,no_root_squash")(t)
+}
+
+// recreateExport keeps the export's paths, and loses the handles of its files.
+func recreateExport(t *trial) { steps(unexport, newExport)(t) }
 
 // nfsOnOwnPort is a hard NFS 4.2 mount from a port that the monitor cannot know as one of storage.
 func nfsOnOwnPort(t *trial) {

@@ -23,10 +23,10 @@ const filterPath = "/cases"
 
 // guestFiles are patterns of what the guest needs from the packages, apart from linked libraries.
 var guestFiles = strings.Fields(`
-	usr/bin/dash usr/bin/mount usr/bin/unshare usr/bin/setpriv usr/bin/udevadm usr/bin/sg_persist
+	usr/bin/dash usr/bin/mount usr/bin/umount usr/bin/unshare usr/bin/setpriv usr/bin/udevadm usr/bin/sg_persist
 	usr/sbin/nft usr/sbin/losetup usr/sbin/mke2fs usr/sbin/mkfs.xfs usr/sbin/dmsetup usr/sbin/lvm usr/sbin/cryptsetup
 	usr/sbin/iscsid usr/sbin/iscsiadm usr/sbin/multipathd usr/lib/multipath/*.so usr/lib/x86_64-linux-gnu/libgcc_s.so.1
-	usr/sbin/rpcbind usr/sbin/rpc.mountd usr/sbin/rpc.nfsd usr/sbin/nfsdcld usr/sbin/exportfs
+	usr/sbin/rpcbind usr/sbin/rpc.mountd usr/sbin/rpc.nfsd usr/sbin/nfsdcld usr/sbin/exportfs usr/sbin/mount.nfs usr/sbin/umount.nfs
 	etc/mke2fs.conf etc/netconfig etc/protocols etc/rpc etc/services`)
 
 // kernelModules has algorithms before their users.

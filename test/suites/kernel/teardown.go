@@ -13,7 +13,7 @@ import (
 // awaitReport returns when the volume was first reported with the reason.
 func (t *trial) awaitReport(reason string) (at time.Time) {
 	t.Await("the report "+reason, func() bool {
-		reports := t.guest.api.history(t.Name, t.faultAt)
+		reports := t.guest.api.history(t.handle(), t.faultAt)
 		i := slices.IndexFunc(reports, func(r report) bool { return r.Reason == reason })
 		if i >= 0 {
 			at = t.faultAt.Add(reports[i].At)

@@ -28,6 +28,10 @@ type trial struct {
 	fsid int
 	// source, fsType and options are what the driver mounts. A raw block volume has no fsType.
 	source, fsType, options string
+	// share is set for an "nfs:" volume, which the kubelet mounts without a driver.
+	share *share
+	// neighbour is the volume of another pod, in a case that has one.
+	neighbour *trial
 
 	writer  *writer
 	monitor *monitor
@@ -93,12 +97,15 @@ func (t *trial) run(delay time.Duration) {
 		return
 	}
 	t.observed.End = time.Since(t.faultAt)
-	t.observed.Reports = t.guest.api.history(t.Name, t.faultAt)
+	t.observed.Reports = t.guest.api.history(t.handle(), t.faultAt)
 	if t.writer != nil {
 		t.observed.Writes = t.writer.stop(t.faultAt)
 	}
-	if t.spec.round != together {
-		steps(forgetVolume)(t) // or the next round's fault would hit it
+	// The next round's fault must not hit the volume.
+	if t.share != nil {
+		steps(deletePod)(t)
+	} else if t.spec.round != together {
+		steps(forgetVolume)(t)
 	}
 	if t.Err != nil {
 		t.observed.Error = t.Err.Error()

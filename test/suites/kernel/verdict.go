@@ -177,7 +177,7 @@ func judgeMove(c testCase, o observation) string {
 		return "needless move"
 	case c.outcome != ridesOut && !moves:
 		return "missed"
-	case c.outcome == dead && slices.ContainsFunc(o.Reports, func(r report) bool { return !r.failing() }):
+	case c.outcome == dead && c.limit != endsEarly && slices.ContainsFunc(o.Reports, func(r report) bool { return !r.failing() }):
 		return "the report of a dead volume has ended"
 	case c.outcome != dead && stands:
 		return "the recovery is not reported"

@@ -77,6 +77,8 @@ func TestJudge(t *testing.T) {
 		"a known limit":              {unseen, fails, "", ""},
 		"a miss beside a limit":      {testCase{outcome: dead, want: mayStall, limit: "other"}, fails, "", "missed"},
 		"a known needless move":      {testCase{outcome: ridesOut, want: by(20, mountBroken), limit: "moved"}, writes{}, "MountBroken 10", ""},
+		"a known early end":          {testCase{outcome: dead, want: by(20, mountBroken), limit: endsEarly}, fails, "MountBroken 5, recovered 35", ""},
+		"an end before the move":     {testCase{outcome: dead, want: by(20, mountBroken), limit: endsEarly}, fails, "MountBroken 5, recovered 10", "missed"},
 		"a limit that is none":       {unseen, fails, "DeviceFails 10", "not the expected report"},
 	} {
 		t.Run(name, func(t *testing.T) {
