@@ -1,6 +1,7 @@
 package powercmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/validation"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
@@ -35,14 +37,29 @@ func newApply(files Files) *cobra.Command {
 		Use:   "apply FILE [CERTIFICATE...]",
 		Short: "Check a power file, and store it in its Secret",
 		Long: "apply checks a power file, and stores it in the Secret that ha-sidecar cluster reads, or else in one named " + defaultSecret + ".\n" +
-			"Further files, such as ca.crt, are stored under their own names. Other keys of the Secret stay.",
-		Example: "  power apply ha/power.yaml\n  power apply ha/power.yaml ha/ca.crt",
+			"Further files, such as ca.crt, are stored under their own names. Other keys of the Secret stay.\n" +
+			"With --dry-run=client -o yaml, it prints the Secret " + defaultSecret + " instead, and contacts no cluster. That output has the passwords.",
+		Example: "  power apply ha/power.yaml\n  power apply ha/power.yaml ha/ca.crt\n  power apply ha/power.yaml --dry-run=client -o yaml",
 		Args:    cobra.MinimumNArgs(1),
 	}
 	connection := statuscmd.NewConnection(cmd)
-	cmd.Flags().Lookup("namespace").Hidden = true
+	cmd.Flags().Lookup("namespace").Usage = "namespace of the Secret that --dry-run prints; empty: " + release.DefaultName
+	var dry dryRun
+	dry.addFlags(cmd.Flags())
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := dry.checkFlags(); err != nil {
+			return statuscmd.WithCode(exitUsage, err)
+		}
+
+		if dry.strategy == dryRunClient {
+			namespace := cmp.Or(cmd.Flag("ha-sidecar-namespace").Value.String(), connection.Namespace(), release.DefaultName)
+			if err := dry.printSecret(cmd, namespace, files, args); err != nil {
+				return statuscmd.WithCode(exitFailed, err)
+			}
+			return nil
+		}
+
 		next, err := apply(cmd.Context(), connection, files, args)
 		if err != nil {
 			return statuscmd.WithCode(exitFailed, err)
@@ -146,6 +163,9 @@ func readFiles(files Files, paths []string) (map[string][]byte, error) {
 	data := map[string][]byte{fileKey: powerFile}
 	for _, path := range paths[1:] {
 		key := filepath.Base(path)
+		if problems := validation.IsConfigMapKey(key); len(problems) > 0 {
+			return nil, fmt.Errorf("%s cannot be a key of the Secret: rename the file, with only letters, digits, '-', '_' and '.'", path)
+		}
 		if data[key] != nil {
 			return nil, errors.New("two of the files would be stored as " + key)
 		}

@@ -2,6 +2,7 @@
 //
 //	command.go  has the group power, and check-power
 //	apply.go    stores the power file in its Secret
+//	dryrun.go   prints that Secret instead
 //	test.go     drains and reboots one node after another
 //	reboot.go   runs ha-sidecar power test in a pod of ha-sidecar, which has the agents and their passwords
 package powercmd
