@@ -34,7 +34,7 @@ func New() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "chart [RELEASE]",
 		Short: "Unpack the chart that is installed, for helm upgrade",
-		Long: "chart unpacks the chart of ha-sidecar's Helm release into a temporary directory, and prints that directory.\n" +
+		Long: "chart unpacks the chart of ha-sidecar's Helm release into your cache directory, and prints where it is.\n" +
 			"With it, helm upgrade changes a value and keeps the version. It reads the Secret in which Helm stores the release.\n" +
 			"The chart has its own defaults, and none of the release's values.",
 		Example: "  " + release.Upgrade(release.DefaultName, release.DefaultName, "failover.mode=enforce"),
@@ -84,7 +84,7 @@ type file struct {
 	Data []byte
 }
 
-// unpack writes the chart of a release into a new directory, and returns that.
+// unpack writes the chart of a release into a directory, and returns that.
 func unpack(ctx context.Context, client kubernetes.Interface, namespace, name string) (string, error) {
 	secret, err := findRevision(ctx, client, namespace, name)
 	if err != nil {
@@ -107,12 +107,9 @@ func unpack(ctx context.Context, client kubernetes.Interface, namespace, name st
 		return "", fmt.Errorf("release %s: %w; give helm the chart that you have installed", name, err)
 	}
 
-	dir, err := os.MkdirTemp("", "ha-sidecar-chart-")
+	dir, err := writeToCache(func(dir string) error { return c.write(dir, defaults) })
 	if err != nil {
-		return "", fmt.Errorf("creating a directory for the chart: %w", err)
-	}
-	if err := c.write(dir, defaults); err != nil {
-		return "", errors.Join(fmt.Errorf("writing the chart: %w", err), os.RemoveAll(dir))
+		return "", err
 	}
 
 	// The upgrade would reset these values unasked, and one of them may be all that keeps a pod from moving.

@@ -44,7 +44,7 @@ func TestChartIsThatOfTheDeployedRevision(t *testing.T) {
 		"is not ha-":   {revision(1, "deployed", "driver", template)},
 		"path escapes": {revision(1, "deployed", ours, "../a.yaml")},
 	} {
-		t.Setenv("TMPDIR", t.TempDir())
+		newHome(t)
 		api := fakeapi.New()
 		for _, secret := range revisions {
 			api.Add(secret)
@@ -61,7 +61,7 @@ func TestChartIsThatOfTheDeployedRevision(t *testing.T) {
 // unpackValues returns the values.yaml that unpack writes for a release with these stored defaults and user's values.
 func unpackValues(t *testing.T, files, stored, ofUser string) (string, error) {
 	t.Helper()
-	t.Setenv("TMPDIR", t.TempDir())
+	newHome(t)
 	api := fakeapi.New()
 	api.Add(secretWith(1, "deployed", fmt.Sprintf(`{"config":%s,"chart":{"metadata":{"name":"ha-sidecar"},"values":%s,"files":%s}}`, ofUser, stored, files)))
 

@@ -108,7 +108,7 @@ func newHelmUser(t *testing.T, kubeconfig, helm string) helmUser {
 		must(t, os.Symlink(file, filepath.Join(dir, name)))
 	}
 
-	return helmUser{t, dir, append(withRareGC(), "PATH="+dir+":"+os.Getenv("PATH"), "KUBECONFIG="+kubeconfig, "TMPDIR="+dir)}
+	return helmUser{t, dir, append(withRareGC(), "PATH="+dir+":"+os.Getenv("PATH"), "KUBECONFIG="+kubeconfig, "XDG_CACHE_HOME="+dir)}
 }
 
 func (u helmUser) try(line string) (string, error) {
