@@ -27,6 +27,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/drain"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/wordwrap"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -42,15 +43,18 @@ const (
 // minTimeout has room for the writes behind the fence.
 const minTimeout = 10 * time.Second
 
-const help = `test proves that a storage fence stops a writer, and declares the fence if ha-sidecar knows the driver.
-Without CLASS, it tests each StorageClass that needs a test. It chooses a node, and asks first. For the fence
-detach, no pod restarts. For the fence network, it drains that node, and uncordons it at the end. If the
-node's writes hang, it needs a drain and a reboot afterwards.
+const help = `test proves that a storage fence stops a writer, and declares the fence if ha-
+sidecar knows the driver. Without CLASS, it tests each StorageClass that needs
+a test. It chooses a node, and asks first. For the fence detach, no pod
+restarts. For the fence network, it drains that node, and uncordons it at the
+end. If the node's writes hang, it needs a drain and a reboot afterwards.
 
-The test creates a scratch claim and a pod that writes to it, and sets the fence while the pod writes. It
-then reads the volume from another node. No write that began after the fence was acknowledged may succeed
-or arrive. This is repeated for each kind of volume that the class has: ReadWriteOnce or ReadWriteMany,
-disk or share, and each backend. ha-sidecar never uses a fence that has failed.
+The test creates a scratch claim and a pod that writes to it, and sets the
+fence while the pod writes. It then reads the volume from another node. No
+write that began after the fence was acknowledged may succeed or arrive. This
+is repeated for each kind of volume that the class has: ReadWriteOnce or
+ReadWriteMany, disk or share, and each backend. ha-sidecar never uses a fence
+that has failed.
 
 Exit codes:
   0  passed
@@ -129,6 +133,7 @@ func newTestCommand() *cobra.Command {
 	fs.BoolVar(&r.unmounted, "unmounted", false, "with --cleanup: you have checked that a stuck mount is gone, without a reboot")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		cmd.SetErr(wordwrap.ForTerminal(cmd.ErrOrStderr()))
 		class, err := r.parse(args, *fence)
 		if err != nil {
 			return statuscmd.WithCode(exitUsage, err)
@@ -136,7 +141,7 @@ func newTestCommand() *cobra.Command {
 
 		ctx, stop := drain.UntilSignal(cmd.Context())
 		defer stop()
-		r.Out = cmd.OutOrStdout()
+		r.Out = wordwrap.ForTerminal(cmd.OutOrStdout())
 		r.Began = time.Now()
 
 		code, err := r.start(ctx, class)

@@ -17,6 +17,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/drain"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/wordwrap"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -64,6 +65,7 @@ func newTest() *cobra.Command {
 	timeout := cmd.Flags().Duration("timeout", 5*time.Minute, "limit for each step, except for a boot, which may take 20m")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		cmd.SetErr(wordwrap.ForTerminal(cmd.ErrOrStderr()))
 		if *timeout <= 0 {
 			return statuscmd.WithCode(exitUsage, errors.New("--timeout must be positive"))
 		}
@@ -75,7 +77,7 @@ func newTest() *cobra.Command {
 			return statuscmd.WithCode(exitFailed, err)
 		}
 
-		progress := statuscmd.Progress{Out: cmd.OutOrStdout(), Began: time.Now(), Timeout: *timeout}
+		progress := statuscmd.Progress{Out: wordwrap.ForTerminal(cmd.OutOrStdout()), Began: time.Now(), Timeout: *timeout}
 		t := newTester(progress, connection, client)
 		t.confirm = confirm
 		t.drainer.DisableEviction = *disableEviction
