@@ -52,6 +52,8 @@ func (p *process) awaitRights(ctx context.Context, d deps, c *controllers) {
 		rights = append(rights, need.Rights...)
 	}
 
+	defer p.caches.quietDenials.Store(false)
+
 	var printed string
 	for patience := manifestDelay; ; patience = checkTimeout {
 		err := wait.PollUntilContextTimeout(ctx, readyPoll, patience, true, func(context.Context) (bool, error) {
@@ -62,6 +64,9 @@ func (p *process) awaitRights(ctx context.Context, d deps, c *controllers) {
 		}
 
 		printed = d.printMissingRights(ctx, rights, printed)
+
+		// Without a manifest, only the informers' errors name what the API server refuses.
+		p.caches.quietDenials.Store(printed != "")
 	}
 }
 

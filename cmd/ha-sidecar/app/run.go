@@ -188,6 +188,9 @@ func (p *process) main(ctx context.Context) (err error) {
 		p.watchRights(group, d)
 	}
 
+	awaitsRights := p.driver != nil && p.opts.elects()
+	p.caches.quietDenials.Store(awaitsRights)
+
 	// The informers outlive the controllers: one that is still starting cannot add its handlers to a stopped informer.
 	drained := make(chan struct{})
 	group.Go("informers", func(ctx context.Context) error {
@@ -202,7 +205,7 @@ func (p *process) main(ctx context.Context) (err error) {
 
 	group.Go("leader", func(ctx context.Context) error {
 		defer close(drained)
-		if p.driver != nil && p.opts.elects() {
+		if awaitsRights {
 			p.awaitRights(ctx, d, built)
 		}
 		return p.lead(ctx, tasks)

@@ -67,6 +67,8 @@ type caches struct {
 	warm atomic.Bool
 	// cold lists the unsynced kinds. It is nil until run starts.
 	cold atomic.Pointer[func() []string]
+	// quietDenials is true while awaitRights reports the missing rights, so that the informers need not.
+	quietDenials atomic.Bool
 }
 
 // run runs the factory's informers and the extra ones, keyed by kind, until ctx ends and all have
@@ -78,9 +80,10 @@ func (c *caches) run(ctx context.Context, shared informers.SharedInformerFactory
 	var own sync.WaitGroup
 	defer own.Wait()
 	defer shared.Shutdown()
-	shared.Start(ctx.Done())
+	ctx = klog.NewContext(ctx, withQuietDenials(klog.FromContext(ctx), &c.quietDenials))
+	shared.StartWithContext(ctx)
 	for _, inf := range extra {
-		own.Go(func() { inf.Run(ctx.Done()) })
+		own.Go(func() { inf.RunWithContext(ctx) })
 	}
 
 	synced := true

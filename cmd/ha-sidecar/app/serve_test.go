@@ -22,7 +22,7 @@ type slowInformer struct {
 	end chan struct{}
 }
 
-func (l slowInformer) Run(stop <-chan struct{}) { <-stop; <-l.end }
+func (l slowInformer) RunWithContext(ctx context.Context) { <-ctx.Done(); <-l.end }
 
 func (slowInformer) HasSynced() bool { return true }
 

@@ -113,6 +113,10 @@ func TestSidecarWithoutRightsTakesNoLeaseAndPrintsThem(t *testing.T) {
 		t.Errorf("the process is ready, or does not name its driver:\n%s", s.Tail())
 	}
 
+	if errorOfAnInformer := regexp.MustCompile(`(?m)^E.*Failed to watch.*`).FindString(r.LogOf(s.Name)); errorOfAnInformer != "" {
+		t.Errorf("lines like this one bury the manifest: %s", errorOfAnInformer)
+	}
+
 	apply := r.Cluster.Command(ctx, "kubectl", "apply", "-f", "-")
 	apply.Stdin = strings.NewReader(manifest)
 	if out, err := apply.CombinedOutput(); err != nil {
