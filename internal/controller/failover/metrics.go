@@ -35,7 +35,7 @@ func newMetrics(registry metrics.KubeRegistry) (*failoverMetrics, error) {
 		halfOpen: set.Gauge("ha_sidecar_failover_breaker_half_open",
 			"1 while the circuit breaker is half-open: pods are moved as trials."),
 		failingNodes: set.Gauge("ha_sidecar_failover_failing_nodes",
-			"Nodes that count for the breaker: not Ready, or with a volume confirmed inaccessible."),
+			"Nodes that count for the breaker: not Ready, or with a volume confirmed inaccessible. A node stops counting once its pods have left."),
 		nodeLimit: set.Gauge("ha_sidecar_failover_failing_nodes_limit",
 			"How many nodes may fail before the breaker opens; -1 for any number."),
 		duration: set.Histogram("ha_sidecar_failover_decide_duration_seconds",

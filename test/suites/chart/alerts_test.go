@@ -223,6 +223,28 @@ func TestPageNamesTheNamespaceAndItsCommand(t *testing.T) {
 	promtool(t, map[string]any{"rules.yaml": rules, "tests.yaml": map[string]any{"rule_files": []string{"rules.yaml"}, "tests": tests}}, "test rules tests.yaml")
 }
 
+func TestAlertForAMoveNamesTheNamespaceAndTheTime(t *testing.T) {
+	t.Parallel()
+	const name = "HASidecarPodMoved"
+	rules, alerts := alertsOf(t, cluster()...)
+
+	var tests []any
+	for namespace, want := range map[string]struct{ place, flag string }{"shop": {"namespace shop", "-n shop"}, "_other": {"a further namespace", "-A"}} {
+		labels := maps.Clone(alerts[name].Labels)
+		labels["pod_namespace"] = namespace
+		alert := map[string]any{"exp_labels": labels, "exp_annotations": map[string]string{
+			"summary":     "A pod was moved in " + want.place + ".",
+			"description": "The last move there ended at 1970-01-01 00:00:50 +0000 UTC. To see the pod and what failed, run: kubectl ha-sidecar status " + want.flag,
+			"runbook_url": alerts[name].Annotations["runbook_url"],
+		}}
+
+		test := scenario{Name: namespace}.forPromtool(map[string]string{`ha_sidecar_last_move_timestamp_seconds{pod_namespace="` + namespace + `"}`: "_ 50x3"})
+		test["alert_rule_test"] = []any{map[string]any{"eval_time": "2m", "alertname": name, "exp_alerts": []any{alert}}}
+		tests = append(tests, test)
+	}
+	promtool(t, map[string]any{"rules.yaml": rules, "tests.yaml": map[string]any{"rule_files": []string{"rules.yaml"}, "tests": tests}}, "test rules tests.yaml")
+}
+
 var alertTextLabel = regexp.MustCompile(`\$labels\.(\w+)`)
 
 func TestEachAlertFiresWithTheLabelsThatItsTextUses(t *testing.T) {

@@ -20,6 +20,12 @@ type dashboardPanel struct {
 	Targets     []dashboardQuery
 }
 
+// dashboardMark is a query whose results Grafana marks on all graphs.
+type dashboardMark struct{ Name, Expr, TextFormat string }
+
+// asGrafana fills in the variables of a query, for a graph with one point in 5 minutes.
+var asGrafana = strings.NewReplacer("$job", alertJob, "$__interval", "5m", "$__rate_interval", "6m")
+
 // allPanels returns the panels of the dashboard's file. No single release has them all.
 func allPanels(t *testing.T) []dashboardPanel {
 	t.Helper()
@@ -33,13 +39,18 @@ func allPanels(t *testing.T) []dashboardPanel {
 // panelsOf returns the panels of a release.
 func panelsOf(t *testing.T, values ...string) []dashboardPanel {
 	t.Helper()
+	return dashboardOf(t, values...).Panels
+}
+
+func dashboardOf(t *testing.T, values ...string) dashboardModel {
+	t.Helper()
 	var configMap v1.ConfigMap
 	read(t, render(t, path(t), append(values, dashboardOn)...), "ConfigMap", &configMap)
 	var model dashboardModel
 	for _, content := range configMap.Data {
 		must(t, json.Unmarshal([]byte(content), &model))
 	}
-	return model.Panels
+	return model
 }
 
 // packagesOf returns the packages that create the metrics of a panel.
@@ -158,4 +169,69 @@ func TestDashboardShowsWhatIsDownAndUnprotected(t *testing.T) {
 	}
 	test["promql_expr_test"] = checks
 	promtool(t, map[string]any{"tests.yaml": map[string]any{"tests": []any{test}}}, "test rules tests.yaml")
+}
+
+func TestDashboardShowsAShortOutageAndItsMoveAfterwards(t *testing.T) {
+	t.Parallel()
+	// The graph has points at 0, 5 and 10 minutes. Only one scrape between them has the outage, and then the leader changes.
+	test := scenario{}.forPromtool(map[string]string{
+		`ha_sidecar_stateful_pods{pod="a"}`:                                     "9x3 stale",
+		`ha_sidecar_stateful_pods{pod="b"}`:                                     "_x4 9x6",
+		`ha_sidecar_failover_failing_nodes{pod="a"}`:                            "0x10",
+		`ha_sidecar_nodes_down{pod="a"}`:                                        "0 0 1 0 stale",
+		`ha_sidecar_nodes_down{pod="b"}`:                                        "_x4 0x6",
+		`ha_sidecar_pods_down{pod="a", blocked="false", reason="Fencing"}`:      "_ _ 1 stale",
+		`ha_sidecar_workload_down{pod="a", pod_namespace="shop", workload="1"}`: "_ _ 1 stale",
+		`ha_sidecar_moved_volumes_last_hour{pod="a"}`:                           "0 0 0 1 stale",
+		`ha_sidecar_moved_volumes_last_hour{pod="b"}`:                           "_x4 1x6",
+		`ha_sidecar_last_move_timestamp_seconds{pod="b", pod_namespace="shop"}`: "_x4 150x6",
+	})
+
+	dashboard := dashboardOf(t, cluster()...)
+	queries := map[string]string{}
+	for _, panel := range dashboard.Panels {
+		for _, query := range panel.Targets {
+			queries[panel.Title+": "+query.LegendFormat] = query.Expr
+		}
+	}
+	for _, mark := range dashboard.Annotations.List {
+		queries["marks: "+mark.Name] = mark.Expr
+	}
+
+	var checks []any
+	for name, want := range map[string]struct {
+		labels string
+		// values is nil for a time without a sample.
+		values map[string]any
+	}{
+		"Nodes: down":                   {"{}", map[string]any{"0m": 0, "2m": 1, "5m": 0}},
+		"Outages over time: nodes down": {"{}", map[string]any{"0m": 0, "5m": 1, "10m": 0}},
+		"Outages over time: pods down":  {"{}", map[string]any{"0m": 0, "5m": 1, "10m": 0}},
+		"marks: Outages":                {"{}", map[string]any{"0m": nil, "5m": 1, "10m": nil}},
+		"marks: Moves":                  {`{pod_namespace="shop"}`, map[string]any{"0m": nil, "5m": 150_000}},
+
+		"Moves over time: volumes moved in the hour before": {"{}", map[string]any{"0m": 0, "5m": 1, "10m": 1}},
+	} {
+		if queries[name] == "" {
+			t.Fatalf("the dashboard lacks %q", name)
+		}
+		for at, value := range want.values {
+			var samples []any
+			if value != nil {
+				samples = []any{map[string]any{"labels": want.labels, "value": value}}
+			}
+			checks = append(checks, map[string]any{"expr": asGrafana.Replace(queries[name]), "eval_time": at, "exp_samples": samples})
+		}
+	}
+	test["promql_expr_test"] = checks
+	promtool(t, map[string]any{"tests.yaml": map[string]any{"tests": []any{test}}}, "test rules tests.yaml")
+}
+
+func TestDashboardHasNoMarksWithoutFailover(t *testing.T) {
+	t.Parallel()
+	for _, values := range [][]string{with("failover.mode=off"), perNode()} {
+		if marks := dashboardOf(t, values...).Annotations.List; len(marks) > 0 {
+			t.Errorf("with %v, it has %v", values, marks)
+		}
+	}
 }

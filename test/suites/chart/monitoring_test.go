@@ -177,9 +177,10 @@ func TestMonitoringHasItsDefaultsIfItsSectionIsBlank(t *testing.T) {
 type dashboardQuery struct{ Expr, LegendFormat string }
 
 type dashboardModel struct {
-	UID, Title string
-	Panels     []dashboardPanel
-	Templating struct {
+	UID, Title  string
+	Panels      []dashboardPanel
+	Annotations struct{ List []dashboardMark }
+	Templating  struct {
 		List []struct {
 			Name    string
 			Current struct{ Value string }
@@ -202,6 +203,9 @@ func dashboardQueries(t *testing.T) (queries []dashboardQuery) {
 	t.Helper()
 	for _, panel := range allPanels(t) {
 		queries = append(queries, panel.Targets...)
+	}
+	for _, mark := range dashboardOf(t, cluster()...).Annotations.List {
+		queries = append(queries, dashboardQuery{Expr: mark.Expr, LegendFormat: mark.TextFormat})
 	}
 	if len(queries) < 30 {
 		t.Fatalf("only these queries were found: %v", queries)

@@ -140,7 +140,7 @@ func TestDashboardQueriesParseAndKeepTheLabelsOfTheirLegends(t *testing.T) {
 	t.Parallel()
 	var rules []any
 	for i, query := range dashboardQueries(t) {
-		rules = append(rules, map[string]string{"record": "query" + strconv.Itoa(i), "expr": strings.ReplaceAll(query.Expr, "$__rate_interval", "2m")})
+		rules = append(rules, map[string]string{"record": "query" + strconv.Itoa(i), "expr": asGrafana.Replace(query.Expr)})
 		for _, label := range queryLegendLabel.FindAllStringSubmatch(query.LegendFormat, -1) {
 			if kept := queryGrouping.FindStringSubmatch(query.Expr); kept == nil || !slices.Contains(strings.Split(kept[1], ", "), label[1]) {
 				t.Errorf("%s drops the label %s", query.Expr, label[1])

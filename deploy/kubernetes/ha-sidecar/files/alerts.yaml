@@ -98,11 +98,13 @@ groups:
             for at least 5 minutes. To see each with its cause and what to do, run:
             kubectl ha-sidecar status {{ if eq $labels.pod_namespace "_other" }}-A{{ else }}-n {{ $labels.pod_namespace }}{{ end }}
       - alert: HASidecarPodMoved
-        expr: max(max_over_time(ha_sidecar_moved_volumes_last_hour{job="$job"}[2m])) > 0
+        expr: max by (pod_namespace) (max_over_time(ha_sidecar_last_move_timestamp_seconds{job="$job"}[2m]))
         labels: {severity: warning}
         annotations:
-          summary: A pod was moved.
-          description: "Volumes moved in the last hour: {{ $value }}. kubectl ha-sidecar status -A names their pods. Find out what failed."
+          summary: A pod was moved in {{ if eq $labels.pod_namespace "_other" }}a further namespace{{ else }}namespace {{ $labels.pod_namespace }}{{ end }}.
+          description: >-
+            The last move there ended at {{ $value | humanizeTimestamp }}. To see the pod and what failed, run:
+            kubectl ha-sidecar status {{ if eq $labels.pod_namespace "_other" }}-A{{ else }}-n {{ $labels.pod_namespace }}{{ end }}
       - alert: HASidecarWaitOverdue
         expr: max by (reason) (max_over_time(ha_sidecar_overdue_waits{job="$job", reason!~"Machine.*"}[2m])) > 0
         labels: {severity: warning}

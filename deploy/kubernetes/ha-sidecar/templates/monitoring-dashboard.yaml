@@ -19,7 +19,7 @@
   "ha_sidecar_attach_" $attacher
   "ha_sidecar_provisioner_|controller_persistentvolume" (include "ha-sidecar.runs" (dict "root" . "name" "provisioner"))
   "ha_sidecar_(volumes|health_)" $health
-  "ha_sidecar_(stateful_pods|held_nodes|failover_breaker_)" $failover
+  "ha_sidecar_(stateful_pods|held_nodes|moved_volumes|failover_breaker_)" $failover
   "ha_sidecar_failover_step_" (and $failover (or $cluster $attacher))
   "ha_sidecar_power_" (and $failover (include "ha-sidecar.powerSecret" .))
   "ha_sidecar_node_monitor_" (include "ha-sidecar.nodeMonitorEnabled" .) }}
@@ -49,6 +49,7 @@
 {{- end }}
 {{- end }}
 {{- $_ = set $dashboard "panels" $panels }}
+{{- if not $failover }}{{ $_ = unset $dashboard "annotations" }}{{ end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -165,8 +165,16 @@
     - name: a move that works does not page
       series:
         ha_sidecar_pods_down{pod="a", blocked="false", reason="Fencing"}: _x10 1 stale
-        ha_sidecar_moved_volumes_last_hour{pod="a"}: 0x10 1x59 0x20
-      firing: {10m: [], 12m: [HASidecarPodMoved], 80m: []}
+        ha_sidecar_last_move_timestamp_seconds{pod="a", pod_namespace="shop"}: _x11 650x59 stale
+      firing: {10m: [], 12m: ['HASidecarPodMoved{pod_namespace="shop"}'], 80m: []}
+    - name: each namespace has the alert for its moves, also while the leader changes
+      series:
+        ha_sidecar_last_move_timestamp_seconds{pod="a", pod_namespace="shop"}: 10x4 stale
+        ha_sidecar_last_move_timestamp_seconds{pod="b", pod_namespace="shop"}: _x6 10x9
+        ha_sidecar_last_move_timestamp_seconds{pod="b", pod_namespace="mail"}: _x8 450x7
+      firing:
+        5m: ['HASidecarPodMoved{pod_namespace="shop"}']
+        9m: ['HASidecarPodMoved{pod_namespace="shop"}', 'HASidecarPodMoved{pod_namespace="mail"}']
     - name: a wait is overdue
       series:
         ha_sidecar_overdue_waits{pod="a", reason="Starting"}: _x10 1x10 stale
