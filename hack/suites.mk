@@ -144,7 +144,7 @@ suite-ceph-kernel: $(addprefix $(BIN)/,kernels/complete debian-ceph cephnodeinit
 suite-iscsi: kubernetes $(ISCSI_RIG) $(RELEASE:%=$(BIN)/released/%/kubectl-ha_sidecar)
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 2 -timeout 3h ./test/suites/iscsi -release=$(RELEASE) $(KERNEL:%=-kernel=%) $(TESTFLAGS)
 
-##   kernel         The node monitor on Linux 6.1 and 6.12 in QEMU, with storage that fails. 11 min.
+##   kernel         The node monitor on Linux 6.1 and 6.12 in QEMU, with storage that fails. 15 min.
 ##                  Needs no privileges. KERNEL=6.1 CASES=^nvme run a part.
 suite-kernel: $(BIN)/kernels/complete $(BIN)/ha-sidecar $(BIN)/kernel
 	@$(BIN)/kernel $(if $(KERNEL),--kernels='$(KERNEL)') --cases='$(value CASES)'

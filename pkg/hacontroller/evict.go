@@ -224,12 +224,9 @@ func (hac *HAController) requestStop(ctx context.Context, pod *v1.Pod, try attem
 		Preconditions:      metav1.NewUIDPreconditions(string(pod.UID)),
 	}
 
-	// The node is not held at this point, so a real eviction could bring the successor back to it.
-	if try.dryRun {
-		options.DryRun = []string{metav1.DryRunAll}
-	}
-	// A real eviction or deletion would start the successor while this pod may still write.
-	if try.stopsFirst {
+	// In a dry run the node is not held, so a real eviction could bring the successor back to it. For a pod that stops
+	// first, it would start the successor while the pod may still write.
+	if try.dryRun || try.stopsFirst {
 		options.DryRun = []string{metav1.DryRunAll}
 	}
 

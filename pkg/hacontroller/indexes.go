@@ -36,6 +36,8 @@ type caches struct {
 	pendingPods kube.Index[v1.Pod]
 	// markedPods has, by namespace, the pods that ha-sidecar has marked Ready.
 	markedPods kube.Index[v1.Pod]
+	// stoppedPods has, by node, the pods that have ended at the deadline of a move. podsByNode omits them.
+	stoppedPods kube.Index[v1.Pod]
 	// These exist only in standalone mode: an index with a key for each volume is large.
 	podsByClaim kube.Index[v1.Pod]
 	claimsByPV  kube.Index[v1.PersistentVolumeClaim]
@@ -49,7 +51,7 @@ func newCaches(factory informers.SharedInformerFactory, withTargets bool) (cache
 		vas:    factory.Storage().V1().VolumeAttachments().Informer(),
 	}
 
-	var errs [7]error
+	var errs [8]error
 	c.vasByNode, errs[0] = kube.AttachmentsByNode(c.vas)
 	c.podsByNode, errs[5] = kube.PodsByNode(c.pods)
 	c.pendingPods, errs[1] = kube.NewIndex(c.pods, "hacontroller/pending", func(pod *v1.Pod) []string {
@@ -64,6 +66,7 @@ func newCaches(factory informers.SharedInformerFactory, withTargets bool) (cache
 		}
 		return nil
 	})
+	c.stoppedPods, errs[7] = kube.NewIndex(c.pods, "hacontroller/stopped", indexStoppedPod)
 
 	if withTargets {
 		c.nodes = factory.Core().V1().Nodes().Informer()
@@ -122,7 +125,7 @@ func (hac *HAController) cachedUIDs(node string) sets.Set[types.UID] {
 	for _, va := range hac.attachments(node) {
 		uids.Insert(va.UID)
 	}
-	for _, pod := range hac.caches.podsByNode(node) {
+	for _, pod := range slices.Concat(hac.caches.podsByNode(node), hac.caches.stoppedPods(node)) {
 		uids.Insert(pod.UID)
 	}
 	return uids

@@ -50,14 +50,20 @@ func (hac *HAController) timeToStop(op *operation, pod *v1.Pod) time.Duration {
 	return hac.evictDeadline + max(graceOf(pod)-hac.evictGraceMax, 0)
 }
 
+// indexStoppedPod selects a pod only once it has failed. Before that, its deletion would start the successor beside it.
+func indexStoppedPod(pod *v1.Pod) []string {
+	if move.HasStopDeadline(pod) && kube.Finished(pod) {
+		return []string{pod.Spec.NodeName}
+	}
+	return nil
+}
+
 // removeStoppedPods deletes the pods of a node's moves that have ended at their deadline. Kubernetes would keep them, and
 // with them their claims, until the cluster has 12,500 such pods.
 func (hac *HAController) removeStoppedPods(ctx context.Context, node string) error {
 	var errs []error
-	for _, pod := range hac.caches.podsByNode(node) {
-		// Before the pod has failed, its deletion would start the successor beside it.
-		hasStopped := move.HasStopDeadline(pod) && kube.Finished(pod)
-		if !hasStopped || pod.DeletionTimestamp != nil || !hac.isBeingMoved(pod) {
+	for _, pod := range hac.caches.stoppedPods(node) {
+		if pod.DeletionTimestamp != nil || !hac.isBeingMoved(pod) {
 			continue
 		}
 

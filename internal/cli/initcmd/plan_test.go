@@ -244,3 +244,17 @@ func TestOnlyAPodThatKubernetesWouldRunTwiceIsNamed(t *testing.T) {
 		wiki.Spec.Containers[0].VolumeMounts = []v1.VolumeMount{{Name: "data"}}
 	}, "Pod shop/wiki-a: if its machine answered nothing but still ran, and no fence stopped it in time, Kubernetes would start a second writer", "shop/db-0")
 }
+
+func TestNFSVolumesAreCoveredWithoutAnyDriver(t *testing.T) {
+	build := func(w *world) {
+		w.node("a", "")
+		w.node("b", "")
+		w.class("nfs-client", "cluster.local/nfs-subdir-external-provisioner")
+		_, pv := w.database("db-0", "a", "")
+		pv.Spec.StorageClassName = "nfs-client"
+		pv.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{NFS: &v1.NFSVolumeSource{Server: "nas", Path: "/db"}}
+	}
+
+	wantOutput(t, build, "A pod whose mount goes stale is replaced", "has no CSIDriver")
+	wantOutput(t, build, "An nfs: volume has no storage fence", "no volume is an nfs: volume")
+}

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -295,6 +296,39 @@ func TestAttachThatDoesNotReachTheDriverSaysNothingOfTheNode(t *testing.T) {
 		_, errs := lastingMountError([]v1.Event{*event}, mountWait{uid: pod.UID, pv: "pv"}, &storagev1.VolumeError{Message: message}, time.Second, time.Now())
 		if errs.NoPlugin != noPlugin {
 			t.Errorf("%s: NoPlugin is %t", message, errs.NoPlugin)
+		}
+	}
+}
+
+func TestMountsCountAfterAMinuteAlthoughTheKubeletDropsTheirEvents(t *testing.T) {
+	for name, c := range map[string]struct {
+		volumes int
+		// Each volume has so many errors, of which the last comes after span.
+		errors    int32
+		span, now time.Duration
+		fails     bool
+	}{
+		"four volumes":                      {4, 7, 31 * time.Second, 61 * time.Second, true},
+		"four volumes, within the minute":   {4, 7, 31 * time.Second, 59 * time.Second, false},
+		"thirteen volumes":                  {13, 2, time.Second, 61 * time.Second, true},
+		"two volumes, whose errors stopped": {2, 7, 31 * time.Second, 10 * time.Minute, false},
+	} {
+		pod := waitingPod("p", "pv-0")
+		var events []v1.Event
+		for i := range c.volumes {
+			event := failedMount(pod, "", fmt.Sprintf(`MountVolume.SetUp failed for volume "pv-%d" : no route`, i), 0, c.span)
+			event.Count = c.errors
+			events = append(events, *event)
+		}
+
+		message, errs := lastingMountError(events, mountWait{uid: pod.UID, pv: "pv-0"}, nil, 10*time.Second, t0.Add(c.now))
+		if fails := message != ""; fails != c.fails {
+			t.Errorf("%s: the mount counts as failing: %t", name, fails)
+		}
+
+		// An eviction must still follow an error that the kubelet has reported.
+		if !errs.Last.Equal(t0.Add(c.span)) {
+			t.Errorf("%s: the last error is dated %s", name, errs.Last)
 		}
 	}
 }

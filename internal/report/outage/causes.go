@@ -41,7 +41,8 @@ func (t *Tracker) addCause(o *outage, e explanation, a activity) explanation {
 		}
 	}
 
-	if tried := t.findOtherNodesTried(o.pod); e.why.Reason == move.MountFails && len(tried) > 0 {
+	cannotMount := e.why.Reason == move.MountFails || e.why.Reason == move.MountNotMoved
+	if tried := t.findOtherNodesTried(o.pod); cannotMount && len(tried) > 0 {
 		e.why = t.blameVolume(e.why, tried)
 	}
 

@@ -83,7 +83,8 @@ func TestSafeCureForAShareComesBeforeTheUnsafeAnnotation(t *testing.T) {
 		run(t, cure, func(t *testing.T, f *fixture) {
 			fakeapi.Edit(f.api, "", driver, func(d *storagev1.CSIDriver) { d.Spec.AttachRequired = new(false) })
 			f.addPod("a-0", "n1", func(pod *v1.Pod, pv *v1.PersistentVolume) {
-				pod.OwnerReferences[0].Kind = "ReplicaSet"
+				pod.OwnerReferences[0].Kind = "Cluster"
+				pod.Spec.Containers = []v1.Container{{Name: "db", VolumeMounts: []v1.VolumeMount{{Name: pod.Spec.Volumes[0].Name}}}}
 				pv.Spec.CSI.FSType = fsType
 			})
 			fakeapi.Delete[storagev1.VolumeAttachment](f.api, "", "a-0")

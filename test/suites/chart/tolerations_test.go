@@ -198,6 +198,11 @@ func (s apiServer) wantOnlyTolerationChanges(t *testing.T, client kubernetes.Int
 	want(false, "removing them without the annotation", plain, seconds(0, nil))
 	want(false, "setting them without the annotation", forever, allow(driver))
 	want(false, "setting them together with the annotation", forever, allow(driver), mark(driver))
+	replica := s.createPod(t, func(p *v1.Pod) {
+		p.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "db", UID: "db", Controller: new(true)}}
+	})
+	want(enforces, "the deadline of a replica", replica, mark(driver), func(p *v1.Pod) { p.Spec.ActiveDeadlineSeconds = new(int64(1)) })
+	want(false, "a later deadline", replica, func(p *v1.Pod) { p.Spec.ActiveDeadlineSeconds = new(int64(3600)) })
 	want(false, "another number", s.createPod(t, mark(driver)), seconds(0, new(int64(30))))
 	want(false, "removing them for another driver", plain, prevent("other"))
 	want(false, "restoring them for another driver", s.createPod(t, prevent("other")), allow("other"))

@@ -168,6 +168,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"backend blame":        {in("internal/controller/health/backends", "podFailsWithin")},
 		"report lifetime":      {in("internal/controller/health/nodereports", "reportGrace"), in("internal/controller/health/nodereports", "stallGrace")},
 		"stall timeout":        {in(planner+"stall", "defaultStallTimeout")},
+		"first mount":          {in(planner+"mounttimeout", "defaultMountTimeout")},
 		"failing mount":        {confirm * time.Duration(count("internal/controller/health/mountevents", "mountFailureFactor")), confirm * time.Duration(count("internal/controller/health/mountevents", "slowMountFactor"))},
 		"release timeout":      {health.UnmountTimeout, health.NotReadyUnmountTimeout},
 		"hold-off":             {flag("hold-off")},

@@ -63,6 +63,7 @@ func TestVolumeThatWorksNowhereCostsOneCordon(t *testing.T) {
 
 func TestSeveralVolumesThatWorkNowhereCostOneCordon(t *testing.T) {
 	play(t, withFixedPlacement, func(w *world) {
+		w.do(func() { w.setMountTimeout("off") })
 		w.addBadVolume("db-first", "n1", attachesNowhere)
 		w.addBadVolume("db-second", "n1", mountsNowhere)
 		w.run(time.Minute)

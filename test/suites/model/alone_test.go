@@ -156,6 +156,7 @@ func (h *history) drawPairedHistory() pairedHistory {
 	p.drawStorageIncident(h)
 	p.durations = h.drawDurations()
 	p.drawNeighbours(h)
+	p.drawNAS(h.about("NAS"))
 	return p
 }
 

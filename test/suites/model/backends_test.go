@@ -1,10 +1,11 @@
 package model
 
 import (
+	"strings"
+
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"strings"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -66,6 +67,7 @@ func (w *world) applyStorageOutage(m *machine) {
 		m.ioHangs = false
 	}
 	clear(m.awaitsStorage)
+	defer w.breakStaleMounts(m)
 
 	for name := range m.runs {
 		state := w.stateOfStorage(m, name)
@@ -93,7 +95,7 @@ func (w *world) registerPlugins(m *machine) {
 	w.logf("the node plugins of %s register", m.name)
 	m.pluginDown = false
 	fakeapi.Edit(w.api, "", m.name, func(node *storagev1.CSINode) {
-		node.Spec.Drivers = []storagev1.CSINodeDriver{{Name: blockDriver, NodeID: m.name}, {Name: filesDriver, NodeID: m.name}}
+		node.Spec.Drivers = w.pluginsOf(m)
 	})
 }
 

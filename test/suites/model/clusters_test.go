@@ -12,6 +12,7 @@ type cluster struct {
 	nodes         int
 	quickKubelets bool
 	nodeMonitor   bool
+	nfs           nfsUse
 	// These have the nodes of one StatefulSet's replicas, of Deployments that share a ReadWriteMany claim, and of
 	// Deployments that each have a ReadWriteOnce claim.
 	replicasOn, shareUsersOn, diskUsersOn []string
@@ -36,7 +37,8 @@ func (c cluster) apply(s setup) setup {
 		return s
 	}
 	s.nodes, s.quickKubelets, s.defaultLimit, s.fullLifecycle = c.nodes, c.quickKubelets, true, true
-	s.nodeMonitor = s.nodeMonitor || c.nodeMonitor
+	s.nodeMonitor = s.nodeMonitor || c.nodeMonitor || c.nfs != ""
+	s.nfs = c.nfs
 	prepare := s.prepare
 	s.prepare = func(w *world) {
 		c.addWorkloads(w)

@@ -21,6 +21,8 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -245,6 +247,8 @@ func (w *world) serveDeletion(name string, options metav1.DeleteOptions, end fun
 	case ptr.Deref(wanted.UID, pod.UID) != pod.UID, ptr.Deref(wanted.ResourceVersion, pod.ResourceVersion) != pod.ResourceVersion:
 		return apierrors.NewConflict(v1.Resource("pods"), name, errors.New("a precondition failed"))
 	case len(options.DryRun) > 0:
+	case move.HasStopDeadline(pod) && kube.Finished(pod):
+		w.forceDelete(name) // The API server gives a pod that has ended no grace period.
 	case ptr.Deref(options.GracePeriodSeconds, 1) == 0:
 		w.logf("ha-sidecar deletes pod %s by force", name)
 		w.noteDeletion(deletesByForce, pod)

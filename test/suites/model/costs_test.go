@@ -26,6 +26,7 @@ const (
 	stallCostsAfter          = 2 * time.Minute
 	earlyTrialAfter          = 30 * time.Second
 	trialAfter               = 5 * time.Minute
+	firstMountCostsAfter     = 5 * time.Minute
 	releaseTimeout           = 6 * time.Minute
 )
 
@@ -301,9 +302,14 @@ func (d *day) mountHasFailedFor(m *machine, workload string) time.Duration {
 	return 0
 }
 
-// isPastMountTimeout reports whether an intervention is the eviction for which the annotation asks.
+// isPastMountTimeout reports whether an intervention is the eviction for which the annotation asks, or that of a pod
+// which has never started.
 func (d *day) isPastMountTimeout(i intervention) bool {
-	if d.mountTimeout == 0 || i.kind != evicts || d.mountHasFailedFor(i.machine, i.workload) < d.mountTimeout {
+	timeout := d.mountTimeout
+	if timeout == 0 && i.pod != nil && i.pod.Status.Phase == v1.PodPending {
+		timeout = firstMountCostsAfter
+	}
+	if timeout == 0 || i.kind != evicts || d.mountHasFailedFor(i.machine, i.workload) < timeout {
 		return false
 	}
 

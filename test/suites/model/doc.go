@@ -16,6 +16,7 @@
 //	servers       pods with a lasting claim and an ephemeral volume
 //	machines      machines and their kubelets
 //	mounting      mounts that take time or fail, and the kubelet's events
+//	nas           nfs: volumes, stale mounts, and the deadline that stops a pod
 //	runtime       nodes that renew their Lease, and start no pod or have a hung container runtime
 //	monitor       the node monitor and its reports
 //	shutdown      the kubelet's graceful node shutdown

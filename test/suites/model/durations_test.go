@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 // This file has the time that a fence takes, and that a pod takes to stop.
@@ -123,15 +125,14 @@ func (w *world) endOfFences(m *machine, deadline time.Time) time.Time {
 // takesTimeToStop reports whether the containers of a deleted pod still run. Its first call is the kubelet's SIGTERM.
 func (w *world) takesTimeToStop(m *machine, workload string) bool {
 	pod := w.findPod(m.runs[workload])
-	if pod == nil || pod.DeletionTimestamp == nil {
+	if pod == nil || !move.IsStopping(pod) {
 		return false
 	}
 
 	if w.stopsAt[pod.UID].IsZero() {
-		grace := time.Duration(*pod.DeletionGracePeriodSeconds) * time.Second
-		w.stopsAt[pod.UID] = time.Now().Add(min(w.stopTakes, grace))
+		w.stopsAt[pod.UID] = time.Now().Add(min(w.stopTakes, graceLeftTo(pod)))
 	}
-	return *pod.DeletionGracePeriodSeconds > 0 && time.Now().Before(w.stopsAt[pod.UID])
+	return graceLeftTo(pod) > 0 && time.Now().Before(w.stopsAt[pod.UID])
 }
 
 // hasStoppingPod reports whether a pod of a workload has had its SIGTERM, and still runs.

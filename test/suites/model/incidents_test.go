@@ -17,6 +17,9 @@ const (
 // lossOfAClass is a failure of its node only for the volumes of archiveClass.
 const lossOfAClass = "a loss of the second StorageClass"
 
+// lossOfHandles is a NAS that comes back with new file handles, which leaves all its mounts stale.
+const lossOfHandles = "a NAS that loses its handles"
+
 // fsckTakes outlasts the kubelet's call, so the kubelet reports errors meanwhile.
 const fsckTakes = 5 * time.Minute
 
@@ -84,6 +87,9 @@ func (i incident) effect() (_ fault, failsNode bool) {
 	if f, found := nodeDeletions[i.fault]; found {
 		return f, true
 	}
+	if i.fault == lossOfHandles {
+		return fault{func(w *world, _ *machine) { w.loseHandles() }, func(*world, *machine) {}}, false
+	}
 	if i.fault == lossOfAClass {
 		return fault{func(_ *world, m *machine) { m.lostClass = archiveClass }, func(_ *world, m *machine) { m.lostClass = "" }}, false
 	}
@@ -110,6 +116,15 @@ func (p *pairedHistory) drawStorageIncident(h *history) {
 	name, _ := pick(h, storageFaults)
 	lasts := oneOf(h, h.seconds(20, 120), h.seconds(120, 600))
 	p.incidents = append(p.incidents, incident{name, h.drawFailingNode(p.cluster), h.seconds(30, 240), lasts})
+}
+
+// drawNAS puts the volumes of half of the histories on a NAS, which loses its handles in a third of those.
+func (p *pairedHistory) drawNAS(h *history) {
+	p.cluster.nfs = h.drawNFS(p.detach)
+	p.neighbours = p.neighbours.fitting(p.cluster.nfs)
+	if p.cluster.nfs != "" && h.oneIn(3) {
+		p.incidents = append(p.incidents, incident{lossOfHandles, "n0", h.seconds(30, 240), time.Second})
+	}
 }
 
 // fragilePods has the nodes of a Job, of a pod with an ephemeral volume, and of peers. Each may be empty.

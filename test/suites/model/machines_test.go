@@ -15,6 +15,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -71,6 +72,8 @@ type machine struct {
 	// runs has the pods with volumes whose containers run, by workload. broken has the workloads whose mount has failed.
 	runs   map[string]types.UID
 	broken sets.Set[string]
+	// stale has the pods whose mount only a new one repairs.
+	stale sets.Set[types.UID]
 	// awaitsStorage has those of broken that work again once the storage does.
 	awaitsStorage sets.Set[string]
 	// mounts has the mounts that are under way or have yet to be undone, by workload.
@@ -175,6 +178,7 @@ func (w *world) powerOff(m *machine) {
 	clear(m.mounts)
 	clear(m.fenced)
 	clear(m.broken)
+	clear(m.stale)
 	w.syncAPI()
 }
 
@@ -327,7 +331,7 @@ func (w *world) runPods(m *machine, node *v1.Node) {
 
 	w.undoMounts(m)
 	for name, uid := range m.runs {
-		if pod := w.podOf(name); pod == nil || pod.UID != uid || pod.DeletionTimestamp != nil {
+		if pod := w.podOf(name); pod == nil || pod.UID != uid || move.IsStopping(pod) {
 			// The grace period also runs while the process hangs in I/O. It then dies as soon as that returns.
 			if w.takesTimeToStop(m, name) || m.cannotKill(name) {
 				continue
@@ -335,7 +339,7 @@ func (w *world) runPods(m *machine, node *v1.Node) {
 
 			delete(m.runs, name)
 			delete(m.broken, name)
-			if m.pluginDown { // Only the plugin can unmount the volume.
+			if w.lacksPluginFor(m, name) { // Only the plugin can unmount the volume.
 				m.mounts[name] = &mount{publishedAt: time.Now()}
 			}
 			if !w.writesHang {
@@ -354,6 +358,8 @@ func (w *world) runPods(m *machine, node *v1.Node) {
 			if *pod.DeletionGracePeriodSeconds > 0 {
 				w.editPod(pod.Name, func(pod *v1.Pod) { setStopped(pod); terminateAtOnce(pod) })
 			}
+		case move.HasStopDeadline(pod):
+			w.enforceDeadline(m, pod)
 		case wasShutDown(pod), runsToCompletion(pod) && kube.Finished(pod):
 		case len(pod.Spec.Volumes) == 0:
 			w.restoreReady(pod)

@@ -8,8 +8,10 @@ import (
 
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/nodemonitor"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -55,6 +57,8 @@ type monitor struct {
 type monitoredMount struct {
 	// handles has that of the workload's volume, and then that of its scratch volume if it has one.
 	handles []volume.Handle
+	// pod is the one that it was mounted for.
+	pod     types.UID
 	checkAt time.Time
 	// failedOnce is true if the last check has returned an error.
 	failedOnce bool
@@ -98,8 +102,12 @@ func (w *world) startMonitor(m *machine, drivers volume.Drivers) *monitor {
 	last := w.nodeReport(m, drivers.Name())
 	mon.written.Disks = last.Disks
 	for _, entry := range last.Volumes {
-		if entry.Condition != nil {
-			mon.inherited.Insert(entry.Handles...)
+		for _, handle := range entry.Handles {
+			if entry.Condition != nil && entry.Condition.Kind == volume.Damaged {
+				mon.recoveredAt[handle] = time.Now() // The boot has ended that mount.
+			} else if entry.Condition != nil {
+				mon.inherited.Insert(mon.volumeOf(handle))
+			}
 		}
 	}
 	return mon
@@ -151,19 +159,23 @@ func (mon *monitor) reachesAPIServer() bool {
 
 func (mon *monitor) listMounts() {
 	for workload := range mon.mounts {
-		if mon.m.runs[workload] == "" {
+		if mon.hasEnded(workload) {
 			mon.noteUnmount(workload)
 		}
 	}
 
-	for workload := range mon.m.runs {
+	for workload, pod := range mon.m.runs {
 		driver, id := mon.w.csiVolumeOf(workload)
+		if driver == kube.NFSDriver {
+			id += "/" + string(pod)
+		}
+
 		if mon.mounts[workload] == nil && mon.drivers.Has(driver) {
 			handles := []volume.Handle{mon.drivers.Join(driver, id)}
 			if scratch := mon.m.scratchVolumes[workload]; scratch != "" {
 				handles = append(handles, mon.drivers.Join(driver, scratch))
 			}
-			mon.mounts[workload] = &monitoredMount{handles: handles, checkAt: time.Now()}
+			mon.mounts[workload] = &monitoredMount{handles: handles, pod: pod, checkAt: time.Now()}
 			mon.leaving.Delete(workload)
 		}
 	}
@@ -174,18 +186,35 @@ func (w *world) csiVolumeOf(workload string) (driver, id string) {
 	if needsAttachment(workload) {
 		return blockDriver, workload
 	}
-	for _, pod := range w.shareUsers {
-		if pod.Name == workload {
-			return filesDriver, pod.Spec.Volumes[0].PersistentVolumeClaim.ClaimName
-		}
+	if w.isOnNFS(workload) {
+		return kube.NFSDriver, w.mountNameOf(workload)
 	}
-	return filesDriver, workload
+	return filesDriver, w.mountNameOf(workload)
 }
 
-// noteUnmount drops a volume from the report. That is not a recovery.
+// hasEnded reports whether a mount is gone. Each pod has its own of an nfs: volume.
+func (mon *monitor) hasEnded(workload string) bool {
+	runs := mon.m.runs[workload]
+	return runs == "" || mon.w.isOnNFS(workload) && runs != mon.mounts[workload].pod
+}
+
+// volumeOf returns the handle that all mounts of a volume share.
+func (mon *monitor) volumeOf(handle volume.Handle) volume.Handle {
+	if mount, isNFS := kube.ParseNFSMount(mon.drivers, handle); isNFS {
+		return mount.VolumeHandle(mon.drivers)
+	}
+	return handle
+}
+
+// noteUnmount drops a volume from the report. That is a recovery only for a stale mount.
 func (mon *monitor) noteUnmount(workload string) {
-	if mount := mon.mounts[workload]; mount.reason != "" {
-		mon.inherited.Insert(mount.handles...)
+	mount := mon.mounts[workload]
+	for _, handle := range mount.handles {
+		if mount.reason == nodemonitor.ReasonMountBroken {
+			mon.recoveredAt[handle] = time.Now()
+		} else if mount.reason != "" {
+			mon.inherited.Insert(mon.volumeOf(handle))
+		}
 	}
 
 	delete(mon.mounts, workload)
@@ -204,6 +233,8 @@ func (w *world) probeMount(m *machine, workload string) string {
 	switch {
 	case m.cannotKill(workload), fenced && w.writesHang:
 		return nodemonitor.ReasonNotResponding
+	case m.stale.Has(m.runs[workload]):
+		return nodemonitor.ReasonMountBroken
 	case m.broken.Has(workload), fenced:
 		return nodemonitor.ReasonFilesystemFails
 	}
@@ -212,7 +243,7 @@ func (w *world) probeMount(m *machine, workload string) string {
 
 // check reports an error that two checks in a row have found, and a stall that has outlasted the timeout.
 func (mon *monitor) check(workload string, mount *monitoredMount) {
-	if mon.m.runs[workload] == "" {
+	if mon.hasEnded(workload) {
 		mon.noteUnmount(workload)
 		return
 	}
@@ -221,12 +252,12 @@ func (mon *monitor) check(workload string, mount *monitoredMount) {
 	switch reason := mon.w.probeMount(mon.m, workload); {
 	case reason == "":
 		for _, handle := range mount.handles {
-			if mount.reason != "" || mon.inherited.Has(handle) {
+			if mount.reason != "" || mon.inherited.Has(mon.volumeOf(handle)) {
 				mon.recoveredAt[handle] = now
-				mon.inherited.Delete(handle)
+				mon.inherited.Delete(mon.volumeOf(handle))
 			}
 		}
-		*mount = monitoredMount{handles: mount.handles, checkAt: now.Add(nodemonitor.DefaultInterval)}
+		*mount = monitoredMount{handles: mount.handles, pod: mount.pod, checkAt: now.Add(nodemonitor.DefaultInterval)}
 
 	case reason == nodemonitor.ReasonNotResponding:
 		// The check that began at checkAt still hangs. An earlier error stays the reason.
@@ -296,8 +327,13 @@ func (mon *monitor) volumes() (entries []volume.VolumeReport) {
 		}
 
 		onDisk := needsAttachment(workload)
+		kind := volume.Inaccessible
+		if mount.reason == nodemonitor.ReasonMountBroken {
+			kind = volume.Damaged
+		}
+
 		for _, handle := range mount.handles {
-			failing[handle] = &volume.Condition{Kind: volume.Inaccessible, Reason: mount.reason, OnDisk: onDisk, OnNetwork: !onDisk}
+			failing[handle] = &volume.Condition{Kind: kind, Reason: mount.reason, OnDisk: onDisk, OnNetwork: !onDisk}
 			delete(mon.recoveredAt, handle)
 		}
 	}

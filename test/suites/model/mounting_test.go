@@ -148,7 +148,7 @@ func (w *world) stageVolume(m *machine, pod *v1.Pod, mt *mount) {
 	}
 
 	// This error leaves an uncertain mount uncertain.
-	if m.pluginDown {
+	if w.lacksPluginFor(m, workloadOf(pod)) {
 		const format = "kubernetes.io/csi: attacher.MountDevice failed to create newCsiDriverClient: driver name %s not found in the list of registered CSI drivers"
 		w.failMount(pod, mt, fmt.Sprintf(format, driverOf(workloadOf(pod))))
 		return
@@ -233,7 +233,7 @@ func (w *world) undoMounts(m *machine) {
 
 		switch {
 		case mt.staging, mt.changesOwnership(): // Neither can be interrupted.
-		case mt.isInUse() && m.pluginDown:
+		case mt.isInUse() && w.lacksPluginFor(m, name):
 		default:
 			delete(m.mounts, name)
 		}

@@ -62,9 +62,10 @@ func (w *world) wantOnlyEvictions(want int) {
 	})
 }
 
-func TestPodThatCannotMountStaysByDefaultAndPages(t *testing.T) {
+func TestPodThatCannotMountStaysWithoutATimeoutAndPages(t *testing.T) {
 	play(t, withEachFence["detach"], func(w *world) {
 		w.do(func() {
+			w.setMountTimeout("off")
 			w.failMountsOf(loginFails, "n4")
 			w.addWorkload("db-new", "n4", blockDriver)
 		})
@@ -72,6 +73,45 @@ func TestPodThatCannotMountStaysByDefaultAndPages(t *testing.T) {
 		w.awaitPage(pagesWithin)
 		w.wantMention(w.status().Instance.Outages, "MountFails", "iSCSI login", "kubectl cordon n4 && kubectl delete pod -n ns db-new")
 
+		w.run(15 * time.Minute)
+		w.wantOnlyEvictions(0)
+	})
+}
+
+func TestPodThatHasNeverStartedLeavesAfterFiveMinutesByDefault(t *testing.T) {
+	for name, c := range map[string]struct {
+		setup
+		add func(*world)
+	}{
+		"a StatefulSet on a disk": {withEachFence["detach"], func(w *world) { w.addWorkload("db-new", "n4", blockDriver) }},
+		"a Deployment on nfs":     {onNAS(5, onEachNode), func(w *world) { w.addFileUser("notes-new", "n4") }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, c.setup, func(w *world) {
+				w.do(func() {
+					w.failMountsOf(loginFails, "n4")
+					c.add(w)
+				})
+				w.run(5 * time.Minute)
+				w.wantOnlyEvictions(0)
+
+				w.await("the pod runs elsewhere", 4*time.Minute, w.allRun)
+				w.run(2 * time.Minute)
+				w.wantOnlyEvictions(1)
+			})
+		})
+	}
+}
+
+func TestPodThatRanBeforeARebootStaysByDefault(t *testing.T) {
+	play(t, withEachFence["detach"], func(w *world) {
+		w.do(func() { w.addWorkload("db-new", "n4", blockDriver) })
+		w.await("all pods run", time.Minute, w.allRun)
+
+		w.each(func(m *machine) {
+			w.failMountsOf(loginFails, m.name)
+			w.reboot(m)
+		}, "n4")
 		w.run(15 * time.Minute)
 		w.wantOnlyEvictions(0)
 	})
@@ -104,9 +144,12 @@ func TestPodThatCannotAttachIsTreatedLikeOneThatCannotMount(t *testing.T) {
 		w.addWorkload("db-new", "n4", blockDriver)
 	}
 
-	t.Run("by default it stays, and pages", func(t *testing.T) {
+	t.Run("without a timeout it stays, and pages", func(t *testing.T) {
 		play(t, s, func(w *world) {
-			w.do(func() { addPod(w) })
+			w.do(func() {
+				w.setMountTimeout("off")
+				addPod(w)
+			})
 			w.awaitPage(pagesWithin)
 			w.wantMention(w.outageOf("db-new"), "MountFails", "trying to attach", "the array is busy", "kubectl cordon n4 && kubectl delete pod -n ns db-new")
 

@@ -25,14 +25,18 @@ const filesDriver = "files.example.com"
 // blockDriver has another name while a world with setup.driver plays.
 var blockDriver = "block.example.com"
 
-func needsAttachment(name string) bool { return strings.HasPrefix(name, "db-") }
+// hasDisks is false while a world with onlyNFS plays.
+var hasDisks = true
+
+func needsAttachment(name string) bool { return hasDisks && strings.HasPrefix(name, "db-") }
 
 var toleratesAll = []v1.Toleration{{Operator: v1.TolerationOpExists}}
 
 func (w *world) populate(nodes int) {
-	w.api.Add(&v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}},
-		&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: blockDriver}, Spec: storagev1.CSIDriverSpec{AttachRequired: new(true)}},
-		&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: filesDriver}, Spec: storagev1.CSIDriverSpec{AttachRequired: new(false)}})
+	w.api.Add(&v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}})
+	for _, name := range w.csiDrivers() {
+		w.api.Add(&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: storagev1.CSIDriverSpec{AttachRequired: new(name == blockDriver)}})
+	}
 	for i := range nodes {
 		m := w.addMachine(time.Now().Add(-24 * time.Hour))
 		w.addWorkload(fmt.Sprint("db-", i), m.name, blockDriver)
@@ -54,16 +58,14 @@ func (w *world) addMachine(registered time.Time) *machine {
 		cords: max(1, w.cords), deadOutlets: sets.New[string](), runs: map[string]types.UID{}, broken: sets.New[string](),
 		bridge: fmt.Sprint("198.51.100.", i+1), fenced: sets.New[string](), quick: w.quickKubelets,
 		mounts: map[string]*mount{}, awaitsStorage: sets.New[string](), staleProbes: sets.New[types.UID](),
-		scratchVolumes: map[string]string{},
+		scratchVolumes: map[string]string{}, stale: sets.New[types.UID](),
 	}
 	m.labels, m.providerID = w.roles.labelsOf(m.name), cmp.Or(w.platform, "test")+"://"+m.name
 	w.machines = append(w.machines, m)
 	node := newNode(m)
 	node.CreationTimestamp = metav1.NewTime(registered)
 	w.api.Add(node, newLease(m),
-		&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: m.name}, Spec: storagev1.CSINodeSpec{Drivers: []storagev1.CSINodeDriver{
-			{Name: blockDriver, NodeID: m.name}, {Name: filesDriver, NodeID: m.name},
-		}}})
+		&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: m.name}, Spec: storagev1.CSINodeSpec{Drivers: w.pluginsOf(m)}})
 	w.reportInterfaces(m)
 	return m
 }

@@ -98,6 +98,7 @@ func playDay(t *testing.T, seed uint64, protection string, totals map[string]int
 	testsPower := !h.oneIn(4)
 	events := drawEvents(h.about("events"))
 	events = append(events, d.drawNeighboursAndTheirEvents(s.nodes)...)
+	d.neighbours = d.neighbours.fitting(s.nfs)
 
 	play(t, s, func(w *world) {
 		if testsPower && !w.noPower {
@@ -167,6 +168,7 @@ func (d *day) drawSetup(protection string) setup {
 	addTenants := drawTenants(h)
 
 	s := setups[protection]
+	c.nfs = h.drawNFS(s.detachFence || s.sidecar)
 	s.prepare = func(w *world) {
 		d.world = w
 		w.logf("detach fence %v, power fence %v, the sidecar's fence %q, node groups %v, mount timeout %v",

@@ -185,6 +185,14 @@ var userCommands = []userCommand{
 		}
 		return exists
 	}},
+	{"stopPod", regexp.MustCompile(`^kubectl patch pod -n (\S+) (\S+) -p '{"spec":{"activeDeadlineSeconds":1}}'$`), func(w *world, args []string) bool {
+		pod := w.pods[args[1]]
+		exists := pod != nil && pod.Namespace == args[0]
+		if exists {
+			w.endByOthers(pod, func(pod *v1.Pod) { pod.Spec.ActiveDeadlineSeconds = new(int64(1)) })
+		}
+		return exists
+	}},
 	{"declareFence", regexp.MustCompile(`^kubectl annotate --overwrite storageclass (\S+) (ha-sidecar\.io/fence)=(\w+)(?: --field-manager=\S+)?$`), func(w *world, args []string) bool {
 		return fakeapi.TryEdit(w.api, "", args[0], func(class *storagev1.StorageClass) {
 			metav1.SetMetaDataAnnotation(&class.ObjectMeta, args[1], args[2])

@@ -148,8 +148,9 @@ func (i interruption) begin(d *day) {
 		return storageFails
 	}
 
-	if !i.paused {
-		for _, driver := range i.drivers {
+	// An nfs: volume has no CSIDriver that could be paused.
+	for _, driver := range i.drivers {
+		if !i.paused || !slices.Contains(d.csiDrivers(), driver) {
 			i.allowCosts(d, driver)
 		}
 	}
@@ -184,7 +185,7 @@ func (i interruption) allowCosts(d *day, driver string) {
 }
 
 func (w *world) pauseDrivers(paused bool) {
-	for _, name := range []string{blockDriver, filesDriver} {
+	for _, name := range w.csiDrivers() {
 		fakeapi.Edit(w.api, "", name, func(driver *storagev1.CSIDriver) {
 			delete(driver.Annotations, volume.AnnotationPaused)
 			if paused {

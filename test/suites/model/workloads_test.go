@@ -71,12 +71,18 @@ func (w *world) addBoundClaim(claim metav1.ObjectMeta, name, driver string, mode
 	if mode == v1.ReadWriteMany {
 		source.FSType = "nfs"
 	}
+
+	backing := v1.PersistentVolumeSource{CSI: source}
+	if !slices.Contains(w.csiDrivers(), driver) && w.nfs != "" {
+		driver = filesDriver
+		backing = v1.PersistentVolumeSource{NFS: &v1.NFSVolumeSource{Server: nasServer, Path: "/" + name}}
+	}
 	w.api.Add(&v1.PersistentVolumeClaim{
 		ObjectMeta: claim,
 		Spec:       v1.PersistentVolumeClaimSpec{VolumeName: name, AccessModes: modes}, Status: v1.PersistentVolumeClaimStatus{Phase: v1.ClaimBound},
 	}, &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: v1.PersistentVolumeSpec{
 		StorageClassName: driver, AccessModes: modes, ClaimRef: &v1.ObjectReference{Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID},
-		PersistentVolumeSource: v1.PersistentVolumeSource{CSI: source},
+		PersistentVolumeSource: backing,
 	}, Status: v1.PersistentVolumeStatus{Phase: v1.VolumeBound}})
 }
 
@@ -154,7 +160,9 @@ func (w *world) addDiskUser(name, node string) {
 // from starting a second pod on it. The name must not begin with "db-".
 func (w *world) addFileUser(name, node string) {
 	w.addClaim(name, filesDriver, v1.ReadWriteOnce)
-	fakeapi.Edit(w.api, "", name, func(pv *v1.PersistentVolume) { pv.Spec.CSI.FSType = "nfs" })
+	if w.nfs == "" {
+		fakeapi.Edit(w.api, "", name, func(pv *v1.PersistentVolume) { pv.Spec.CSI.FSType = "nfs" })
+	}
 	w.workloads = append(w.workloads, w.addReplicaSet(name, node, name))
 }
 

@@ -83,6 +83,8 @@ type setup struct {
 	quickKubelets bool
 	// nodeMonitor runs a node monitor on each machine. The kubelets then report no health of volumes, as with most drivers.
 	nodeMonitor bool
+	// nfs needs nodeMonitor, because no kubelet reports the health of such a volume.
+	nfs nfsUse
 	// fullLifecycle adds what is in lifecycle_test.go to Kubernetes.
 	fullLifecycle bool
 	// sidecar runs an ha-sidecar beside blockDriver, and storageFence is its --fence.
@@ -288,6 +290,8 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 	seedJitter(t)
 	defer func(name string) { blockDriver = name }(blockDriver)
 	blockDriver = cmp.Or(s.driver, blockDriver)
+	defer func() { hasDisks = true }()
+	hasDisks = s.nfs != onlyNFS
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{
 			setup: s, t: t, api: fakeapi.NewWithLog(), path: path, devices: map[string]deviceFunc{}, monitors: map[*machine][]*monitor{},
@@ -497,6 +501,7 @@ func (w *world) readChanges() {
 				w.logf("pod %s on %s: %s", obj.Name, obj.Spec.NodeName, c.Type)
 			}
 			w.checkMark(w.pods[obj.Name], obj)
+			w.noteStopDeadline(w.pods[obj.Name], obj)
 			w.lastUID[obj.Name] = obj.UID
 			store(w.pods, obj.Name, obj, c.Type)
 		case *appsv1.StatefulSet:
