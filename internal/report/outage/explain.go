@@ -156,7 +156,25 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 	case o.relapsed && slices.Contains([]move.Reason{move.Unconfirmed, move.NodeFlaps, move.WorkloadBackoff}, reason):
 		e.failing = true
 	}
-	return t.addCause(o, e, a)
+
+	e = t.addCause(o, e, a)
+	if !t.cfg.Drivers.IsCluster() && o.kind != status.Stuck {
+		e = e.withWaitForEarlierAttach()
+	}
+	return e
+}
+
+// withWaitForEarlierAttach words the remedy of a sidecar's fence that has no error. The sidecar does not call the driver
+// while it waits out an uncertain attach, so the driver's log may show nothing of the fence.
+func (e explanation) withWaitForEarlierAttach() explanation {
+	if e.why.Reason != move.StepFencing || e.why.Remedy != "" || e.cause.Reason != "" || e.isFailing() {
+		return e
+	}
+
+	e.cause = e.why
+	e.cause.Remedy = "after a change of leader or an attach that timed out, wait for up to ha-sidecar's --timeout, " +
+		"because the fence begins only once no earlier attach can take effect; if it takes longer, check the driver's log"
+	return e
 }
 
 // withMove explains an outage by its move, unless the objects show more.
