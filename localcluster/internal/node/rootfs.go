@@ -40,14 +40,26 @@ func (r rootFilesystem) create(p bootParameters) error {
 		r.mount("tmpfs", "/run", 0, "mode=755"),
 		r.mount("tmpfs", "/tmp", 0, ""),
 	}
-	for _, dir := range []string{"bin", "sbin", "lib", "lib64"} {
+	for _, dir := range []string{"bin", "lib", "lib64"} {
 		errs = append(errs, os.Symlink("usr/"+dir, r.path(dir)))
 	}
+	errs = append(errs, r.linkSbin())
 	for i, image := range p.Images {
 		errs = append(errs, r.bind(image, imageArchive(i), readOnly))
 	}
 	for _, share := range p.Shares {
 		errs = append(errs, r.bind(share.From, share.To, writable))
+	}
+	return errors.Join(errs...)
+}
+
+// linkSbin makes /sbin a directory of links, because /usr is read-only. A share can so add a helper of mount(8), which
+// looks only in /sbin.
+func (r rootFilesystem) linkSbin() error {
+	programs, err := os.ReadDir(r.path("/usr/sbin"))
+	errs := []error{err, os.Mkdir(r.path("/sbin"), 0o755)}
+	for _, program := range programs {
+		errs = append(errs, os.Symlink("/usr/sbin/"+program.Name(), r.path("/sbin/"+program.Name())))
 	}
 	return errors.Join(errs...)
 }

@@ -144,7 +144,9 @@ func (m *Machine) bootArgs(array string) ([]string, error) {
 	needed := slices.Concat(images, r.cfg.Images)
 	if r.cfg.ClusterMode {
 		args = append(args, "--share="+r.stateDirOf(SecondDriver)+":"+nodeSecondDir)
-		needed = append(needed, "csi-provisioner", "csi-attacher")
+		if !r.cfg.WithoutDriver {
+			needed = append(needed, "csi-provisioner", "csi-attacher")
+		}
 		if r.cfg.VCenter {
 			needed = append(needed, ordinaryImage)
 		} else if !r.cfg.WithoutIPMI {
@@ -157,6 +159,9 @@ func (m *Machine) bootArgs(array string) ([]string, error) {
 			return nil, err
 		}
 		args = append(args, "--image="+archive)
+	}
+	for _, share := range r.cfg.Shares {
+		args = append(args, "--share="+share)
 	}
 	for _, arg := range r.cfg.NodeArgs {
 		args = append(args, "--arg="+arg)

@@ -140,6 +140,9 @@ func (r *Rig) AwaitNodeReady(ctx context.Context, name string) error {
 		if !r.schedulable(name) {
 			return false
 		}
+		if r.cfg.WithoutDriver {
+			return true
+		}
 		csiNode, err := r.Observer.factory.Storage().V1().CSINodes().Lister().Get(name)
 		return err == nil && slices.ContainsFunc(csiNode.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == r.DriverName() })
 	})

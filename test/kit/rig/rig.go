@@ -87,6 +87,8 @@ type Config struct {
 	VCenter bool
 	// Outlets plugs them into Rig.PowerStrip instead.
 	Outlets bool
+	// WithoutDriver, with ClusterMode on real nodes, installs no CSI driver.
+	WithoutDriver bool
 	// DriverName, with ClusterMode, installs Driver under another name, such as one that the catalog knows.
 	DriverName string
 	// KubeletDir, with ClusterMode on real nodes, is the kubelets' directory if that is not the default.
@@ -108,6 +110,8 @@ type Config struct {
 	Services bool
 	// Images are further archives in bin/images for the real nodes, without ".tar".
 	Images []string
+	// Shares are further files or directories of this machine that the real nodes see, as HERE:THERE.
+	Shares []string
 	// Release is the version to install; the zero value is Current. See Upgrade.
 	Release Release
 	// Values are set on the chart, as for helm --set: "failover.mode=enforce".

@@ -39,6 +39,9 @@ func (r *Rig) vendorSteps() []step {
 	if r.cfg.Untidy || r.cfg.Services {
 		steps = append(steps, step{"the DNS server", r.startDNS})
 	}
+	if r.cfg.WithoutDriver {
+		return steps
+	}
 	const vendors = "the pods of helm install " + vendorChart
 	registered := step{"the drivers on each node", r.awaitNodes}
 	if !r.cfg.Untidy {

@@ -54,14 +54,14 @@ func newCommand() *cobra.Command {
 		Short: "A CSI driver on directories and disk images whose fence really fences, for demonstrations and tests",
 		Args:  usageArgs(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
-			return usageError{errors.New("say what to run: controller, node, array, daemon or ctl (see --help)")}
+			return usageError{errors.New("say what to run: controller, node, array, daemon, mount-nfs or ctl (see --help)")}
 		},
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	root.CompletionOptions.DisableDefaultCmd = true
-	root.AddCommand(serveCommand("controller"), serveCommand("node"), arrayCommand(), daemonCommand(), ctlCommand())
+	root.AddCommand(serveCommand("controller"), serveCommand("node"), arrayCommand(), daemonCommand(), ctlCommand(), mountNFSCommand())
 	return root
 }
 

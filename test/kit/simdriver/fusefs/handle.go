@@ -34,7 +34,7 @@ func openHandle(v *volume, path string, flags, mode uint32) (*handle, error) {
 
 func (h *handle) Read(_ context.Context, buffer []byte, offset int64) (fuse.ReadResult, syscall.Errno) {
 	length := 0
-	errno := h.volume.read(func() (err error) {
+	errno := h.volume.run(Operation{OnOpenFile: true}, func() (err error) {
 		length, err = unix.Pread(h.fd, buffer, offset)
 		return err
 	})
@@ -43,7 +43,7 @@ func (h *handle) Read(_ context.Context, buffer []byte, offset int64) (fuse.Read
 
 func (h *handle) Write(_ context.Context, data []byte, offset int64) (uint32, syscall.Errno) {
 	length := 0
-	errno := h.volume.write(func() (err error) {
+	errno := h.volume.run(Operation{OnOpenFile: true, Writes: true}, func() (err error) {
 		length, err = h.writeAt(data, offset)
 		return err
 	})
@@ -74,11 +74,11 @@ func (h *handle) sync(flags uint32) error {
 
 // Flush is the close of one descriptor of the file.
 func (h *handle) Flush(context.Context) syscall.Errno {
-	return h.volume.read(func() error { return nil })
+	return h.volume.run(Operation{OnOpenFile: true}, func() error { return nil })
 }
 
 func (h *handle) Lseek(_ context.Context, offset uint64, whence uint32) (position uint64, _ syscall.Errno) {
-	errno := h.volume.read(func() error {
+	errno := h.volume.run(Operation{OnOpenFile: true}, func() error {
 		found, err := unix.Seek(h.fd, int64(offset), int(whence))
 		position = uint64(found)
 		return err
@@ -87,7 +87,7 @@ func (h *handle) Lseek(_ context.Context, offset uint64, whence uint32) (positio
 }
 
 func (h *handle) Allocate(_ context.Context, offset, size uint64, mode uint32) syscall.Errno {
-	return h.volume.write(func() error {
+	return h.volume.run(Operation{OnOpenFile: true, Writes: true}, func() error {
 		return unix.Fallocate(h.fd, mode, int64(offset), int64(size))
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -25,7 +26,8 @@ const FSType = "fuse.simdriver"
 
 // Config of one mount.
 type Config struct {
-	// Dir holds the content, MountPoint is where it is shown; both exist.
+	// Dir holds the content, MountPoint is where it is shown; both exist. MountPoint may also be /dev/fd/N, for
+	// a descriptor of /dev/fuse that another process has mounted.
 	Dir, MountPoint string
 	// Source is what the mount table shows as the source.
 	Source string
@@ -38,6 +40,16 @@ type Config struct {
 	// Fenced is optional. It is called for an operation that the gate refuses, and may block. If it returns a
 	// directory, the operation goes there. Otherwise the gate is asked once more.
 	Fenced func() (dir string)
+	// Intercept is optional. It is called before each operation, and may block. An errno other than 0 fails the operation.
+	Intercept func(Operation) syscall.Errno
+}
+
+// Operation is as much as Config.Intercept learns about an operation.
+type Operation struct {
+	// Writes is true if the operation changes something.
+	Writes bool
+	// OnOpenFile is true if the operation needs no path.
+	OnOpenFile bool
 }
 
 // Mount is a mounted filesystem.
@@ -53,7 +65,7 @@ func New(cfg Config) (*Mount, error) {
 	}
 	var never time.Duration
 	server, err := fs.Mount(cfg.MountPoint, &node{volume: &volume{
-		dir: cfg.Dir, gate: cfg.Gate, generation: cfg.Generation, readOnly: cfg.ReadOnly, fenced: cfg.Fenced,
+		dir: cfg.Dir, gate: cfg.Gate, generation: cfg.Generation, readOnly: cfg.ReadOnly, fenced: cfg.Fenced, intercept: cfg.Intercept,
 	}}, &fs.Options{
 		EntryTimeout: &never, AttrTimeout: &never, NegativeTimeout: &never,
 		NullPermissions: true,
@@ -62,7 +74,7 @@ func New(cfg Config) (*Mount, error) {
 			Options:           []string{"default_permissions"},
 			FsName:            cfg.Source,
 			Name:              "simdriver",
-			DirectMountStrict: true,
+			DirectMountStrict: !strings.HasPrefix(cfg.MountPoint, "/dev/fd/"),
 			DisableXAttrs:     true,
 			// The kernel must not write to the directory by itself.
 			DisabledCapabilities: fuse.CAP_PASSTHROUGH | fuse.CAP_WRITEBACK_CACHE,
@@ -109,6 +121,7 @@ type volume struct {
 	generation uint64
 	readOnly   bool
 	fenced     func() string
+	intercept  func(Operation) syscall.Errno
 	// diverted is the directory that fenced has named, until the gate admits an operation again.
 	diverted atomic.Pointer[string]
 }
@@ -121,8 +134,25 @@ func (v *volume) root() string {
 	return v.dir
 }
 
-// read runs an operation that changes nothing, if the gate lets it in.
-func (v *volume) read(operation func() error) syscall.Errno {
+// read runs an operation on a path that changes nothing.
+func (v *volume) read(operation func() error) syscall.Errno { return v.run(Operation{}, operation) }
+
+// write runs an operation on a path that changes something.
+func (v *volume) write(operation func() error) syscall.Errno {
+	return v.run(Operation{Writes: true}, operation)
+}
+
+// run runs an operation, if the gate lets it in.
+func (v *volume) run(kind Operation, operation func() error) syscall.Errno {
+	if kind.Writes && v.readOnly {
+		return syscall.EROFS
+	}
+	if v.intercept != nil {
+		if errno := v.intercept(kind); errno != 0 {
+			return errno
+		}
+	}
+
 	admitted := v.gate.Enter(v.generation)
 	if !admitted && v.fenced != nil {
 		if dir := v.fenced(); dir != "" {
@@ -137,12 +167,4 @@ func (v *volume) read(operation func() error) syscall.Errno {
 	defer v.gate.Leave()
 	v.diverted.Store(nil)
 	return fs.ToErrno(operation())
-}
-
-// write runs an operation that changes something, if the gate lets it in.
-func (v *volume) write(operation func() error) syscall.Errno {
-	if v.readOnly {
-		return syscall.EROFS
-	}
-	return v.read(operation)
 }

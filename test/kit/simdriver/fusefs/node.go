@@ -67,7 +67,7 @@ func (n *node) Lookup(ctx context.Context, name string, out *fuse.EntryOut) (ino
 }
 
 func (n *node) Getattr(_ context.Context, file fs.FileHandle, out *fuse.AttrOut) syscall.Errno {
-	return n.volume.read(func() error { return n.attributes(file, out) })
+	return n.volume.run(Operation{OnOpenFile: file != nil}, func() error { return n.attributes(file, out) })
 }
 
 // attributes prefers the open file, which may have been unlinked.
@@ -143,7 +143,7 @@ func (n *node) Statfs(_ context.Context, out *fuse.StatfsOut) syscall.Errno {
 
 // Fsync syncs the open file, or the directory.
 func (n *node) Fsync(_ context.Context, file fs.FileHandle, flags uint32) syscall.Errno {
-	return n.volume.read(func() error {
+	return n.volume.run(Operation{OnOpenFile: file != nil}, func() error {
 		if h, ok := file.(*handle); ok {
 			return h.sync(flags)
 		}
