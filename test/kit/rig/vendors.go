@@ -40,7 +40,7 @@ func (r *Rig) vendorSteps() []step {
 		steps = append(steps, step{"the DNS server", r.startDNS})
 	}
 	if r.cfg.WithoutDriver {
-		return steps
+		return append(steps, step{"the namespace " + SidecarNamespace, r.applyNamespace})
 	}
 	const vendors = "the pods of helm install " + vendorChart
 	registered := step{"the drivers on each node", r.awaitNodes}

@@ -291,11 +291,11 @@ func (w *shareWriter) wantOtherPatchesDenied() {
 	w.must(err)
 
 	for what, patch := range map[string]string{
-		"another image":         `[{"op":"replace","path":"/spec/containers/0/image","value":"localhost/pause:dev"}]`,
-		"a further toleration":  `[{"op":"add","path":"/spec/tolerations/-","value":{"operator":"Exists"}}]`,
-		"activeDeadlineSeconds": `[{"op":"add","path":"/spec/activeDeadlineSeconds","value":1}]`,
-		"a further label":       `[{"op":"add","path":"/metadata/labels/other","value":"yes"}]`,
-		"a changed label":       `[{"op":"replace","path":"/metadata/labels/app","value":"other"}]`,
+		"another image":           `[{"op":"replace","path":"/spec/containers/0/image","value":"localhost/pause:dev"}]`,
+		"a further toleration":    `[{"op":"add","path":"/spec/tolerations/-","value":{"operator":"Exists"}}]`,
+		"a deadline other than 1": `[{"op":"add","path":"/spec/activeDeadlineSeconds","value":3600}]`,
+		"a further label":         `[{"op":"add","path":"/metadata/labels/other","value":"yes"}]`,
+		"a changed label":         `[{"op":"replace","path":"/metadata/labels/app","value":"other"}]`,
 	} {
 		out, err := w.Cluster.Command(w.ctx, "kubectl", "--kubeconfig="+kubeconfig, "--namespace="+rig.Namespace,
 			"patch", "pod", w.first.Name, "--type=json", "--patch="+patch).CombinedOutput()

@@ -32,6 +32,7 @@ func healStaleVolumes(t *testing.T, nodes int) {
 
 	for _, w := range all {
 		w.awaitHealed(stale)
+		w.awaitFirstPodGone()
 	}
 	c.awaitRelease()
 	for _, w := range all {
@@ -52,6 +53,7 @@ func TestStaleNFSPodThatIgnoresSIGTERMIsTheOnlyWriter(t *testing.T) {
 
 	for _, w := range all {
 		w.awaitHealed(stale)
+		w.awaitFirstPodGone()
 		w.wantWriteAfter(stale.Add(v1.DefaultTerminationGracePeriodSeconds * time.Second))
 	}
 }
@@ -86,6 +88,7 @@ func TestStaleNFSPodThatHangsInIOIsTheOnlyWriter(t *testing.T) {
 	}
 	for _, w := range all {
 		w.awaitHealed(resumed)
+		w.awaitFirstPodGone()
 		w.wantWriteAfter(resumed)
 	}
 }
@@ -122,7 +125,6 @@ func (c nasCluster) protect(workloads ...*nfsWorkload) {
 	c.must(c.InstallCluster(c.ctx, nil))
 	// The hold-off is 15 s, and a kubelet renews its Lease every 10 s.
 	c.awaitHeartbeats(3)
-	c.t.Log(c.status().Text)
 }
 
 // awaitPage waits until status lists the first pod with an outage that pages.
@@ -139,21 +141,26 @@ func (w *nfsWorkload) awaitPage() (found status.Outage) {
 	return found
 }
 
-// awaitHealed waits until the successor writes, the first pod is gone, and status no longer lists the workload.
+// awaitHealed waits until the successor writes, and status no longer lists the workload.
 func (w *nfsWorkload) awaitHealed(since time.Time) {
 	w.t.Helper()
 	began := w.awaitSuccessor()
 	pods := w.pods()
 	w.t.Logf("%s writes again after %.1f s, on %s", w.name, began.Sub(since).Seconds(), pods[len(pods)-1].Spec.NodeName)
 
-	w.await(w.first.Name+" is gone", func() bool {
-		pod := w.Pod(rig.Namespace, w.first.Name)
-		return pod == nil || pod.UID != w.first.UID
-	})
 	_, err := w.AwaitStatus(w.ctx, "no outage of "+w.name, func(s status.Status) bool {
 		return !slices.ContainsFunc(s.Down, func(outage status.Outage) bool { return strings.HasPrefix(outage.Name, w.name+"-") })
 	})
 	w.must(err)
+}
+
+// awaitFirstPodGone waits for what Kubernetes would not do by itself for a Deployment's pod that has failed.
+func (w *nfsWorkload) awaitFirstPodGone() {
+	w.t.Helper()
+	w.await(w.first.Name+" is gone", func() bool {
+		pod := w.Pod(rig.Namespace, w.first.Name)
+		return pod == nil || pod.UID != w.first.UID
+	})
 }
 
 // wantOneSuccessor fails if the successor was taken for broken too.
