@@ -40,7 +40,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		SilenceUsage:  true,
 	}
 	powerFiles := powercmd.Files{Read: power.ReadFileForImage, NeedsLargerImage: power.NeedsLargerImage}
-	root.AddCommand(statuscmd.New(), fencetest.NewCommand(), powercmd.New(powerFiles), confirmoff.NewCommand(), drill.New())
+	root.AddCommand(statuscmd.New(), statuscmd.NewHistory(), fencetest.NewCommand(), powercmd.New(powerFiles), confirmoff.NewCommand(), drill.New())
 	root.AddCommand(initcmd.New(), powercmd.NewCheck(powerFiles), inject.New(app.CheckArgs), chartcmd.New(), &cobra.Command{
 		Use: "version", Short: "Print the plugin's version", Args: cobra.NoArgs,
 		Run: func(cmd *cobra.Command, _ []string) { cmd.Println(version.Get()) },

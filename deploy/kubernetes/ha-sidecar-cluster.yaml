@@ -532,7 +532,7 @@ rules:
     verbs: [get, list, watch]
 ---
 # Source: ha-sidecar/templates/rbac-holds.yaml
-# The ConfigMap in which holds outlive their Nodes. Observe mode only removes those that have ended.
+# The ConfigMaps with the last outages, and in which holds outlive their Nodes. Observe mode only removes holds that have ended.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -550,6 +550,10 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [create]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [ha-sidecar-cluster-history]
+    verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [ha-sidecar-holds-cluster]
@@ -642,10 +646,10 @@ rules:
   - apiGroups: [""]
     resources: [pods/portforward]
     verbs: [create, get]
-  # What a fence test has left behind.
+  # What a fence test has left behind, and the last outages.
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [ha-sidecar-fence-test]
+    resourceNames: [ha-sidecar-fence-test, ha-sidecar-cluster-history]
     verbs: [get]
   # Why the node monitor does not run.
   - apiGroups: [apps]
@@ -1118,7 +1122,7 @@ spec:
         resources: [configmaps]
         scope: "*"
   validations:
-    - expression: object.metadata.name.matches(r'^(ha-sidecar-(fences|holds)-cluster|ha-sidecar-keep-off|ha-sidecar-power-(stopped|proofs|offs))$')
+    - expression: object.metadata.name.matches(r'^(ha-sidecar-(fences|holds)-cluster|ha-sidecar-keep-off|ha-sidecar-power-(stopped|proofs|offs)|ha-sidecar-cluster-history)$')
       reason: Forbidden
       message: ha-sidecar may write only its own ConfigMaps. If the driver needs this one, set rbac.admissionPolicy=false
 ---
@@ -1558,9 +1562,15 @@ spec:
         variables.specBefore == variables.specAfter ||
         (variables.specBefore.filter(k, !(k in variables.specAfter)) +
           variables.specAfter.filter(k, !(k in variables.specBefore) || variables.specBefore[k] != variables.specAfter[k])
-        ).all(k, k in ['tolerations'])
+        ).all(k, k in ['tolerations', 'activeDeadlineSeconds'])
       reason: Forbidden
       message: ha-sidecar may not change this part of a Pod's spec. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: >-
+        object.spec.?activeDeadlineSeconds == oldObject.spec.?activeDeadlineSeconds ||
+        variables.mayRemove && object.spec.?activeDeadlineSeconds.orValue(0) == 1 &&
+        object.metadata.?ownerReferences.orValue([]).exists(o, o.kind in ['ReplicaSet', 'ReplicationController'])
+      reason: Forbidden
+      message: ha-sidecar may only set activeDeadlineSeconds to 1, on a ReplicaSet's Pod, and if failover.mode is enforce. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
     - expression: size(variables.changed) <= 1 && variables.mayRestore
       reason: Forbidden
       message: ha-sidecar may change only its own annotation of a Pod. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
@@ -1861,7 +1871,7 @@ spec:
   validationActions: [Deny]
 ---
 # Source: ha-sidecar/templates/policy-tolerations.yaml
-# RBAC cannot limit a patch to the tolerations of a pod. This policy does. Never delete it before the role tolerations.
+# RBAC cannot limit a patch to the tolerations and the deadline of a pod. This policy does. Never delete it before the role tolerations.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:

@@ -15,6 +15,8 @@ type Outage struct {
 	Failure Failure   `json:"failure"`
 	Since   time.Time `json:"since"`
 	Step    Step      `json:"step"`
+	// To is the node of the successor, once it has one.
+	To string `json:"to,omitempty"`
 	// Blocked is true if the move is refused, keeps failing, or has waited past its deadline, or if the outage pages.
 	// The outage then has a Remedy.
 	Blocked bool `json:"blocked,omitempty"`

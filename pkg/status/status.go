@@ -55,6 +55,8 @@ type Instance struct {
 	Mode   string `json:"mode,omitempty"`
 	Fence  string `json:"fence,omitempty"`
 	Scope  string `json:"scope,omitempty"`
+	// NodeFailure is --node-failure, which says how soon a node counts as dead.
+	NodeFailure string `json:"nodeFailure,omitempty"`
 	// Controllers are those that run.
 	Controllers []string `json:"controllers,omitempty"`
 	// LeftToCluster is true in a Status for a sidecar that does no failover, while ha-sidecar cluster does.

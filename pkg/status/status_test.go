@@ -47,6 +47,8 @@ func TestVersion1IsUnchanged(t *testing.T) {
 	listed := map[reflect.Type]bool{}
 	describe(&got, reflect.TypeFor[Status](), listed)
 	describe(&got, reflect.TypeFor[Report](), listed)
+	describe(&got, reflect.TypeFor[History](), listed)
+	describe(&got, reflect.TypeFor[Drill](), listed)
 	if *rewrite {
 		if err := os.WriteFile(path, []byte(got.String()), 0o644); err != nil {
 			t.Fatal(err)

@@ -159,6 +159,10 @@ func (d deps) neededRights(enabled []string, c *controllers) []permissions.Need 
 		needs = append(needs, permissions.Need{Purpose: "keeping the holds of deleted Nodes", Rights: permissions.StoredHolds(d.drivers.Name())})
 	}
 
+	if d.keepsHistory(c) {
+		needs = append(needs, permissions.Need{Purpose: "keeping the history of outages", Rights: permissions.History(leaseName(ownLease, d.drivers.Name()))})
+	}
+
 	moving := permissions.Need{Purpose: "moving pods", Rights: permissions.Moving, ForMoves: d.opts.enforces()}
 	switch {
 	case d.opts.enforces():

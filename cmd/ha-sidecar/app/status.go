@@ -22,6 +22,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/plan"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/history"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -40,9 +41,15 @@ func buildSurvey(d deps, c *controllers) ([]task, error) {
 	}
 
 	c.outages = outages
-	tracking := task{name: "outages", run: outages.Run}
+	tasks := []task{{name: "outages", run: outages.Run}}
+	if d.keepsHistory(c) {
+		recorder := history.NewRecorder(history.Config{
+			Lease: leaseName(ownLease, d.drivers.Name()), ConfigMaps: d.clients.Work.CoreV1().ConfigMaps(d.namespace), Observe: outages.Observe,
+		})
+		tasks = append(tasks, task{name: "history", run: recorder.Run})
+	}
 	if d.opts.endpoint() == "" {
-		return []task{tracking}, nil
+		return tasks, nil
 	}
 
 	c.surveyor, err = survey.New(survey.Config{
@@ -59,8 +66,11 @@ func buildSurvey(d deps, c *controllers) ([]task, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []task{tracking, {name: "survey", run: c.surveyor.Run}}, nil
+	return append(tasks, task{name: "survey", run: c.surveyor.Run}), nil
 }
+
+// keepsHistory is false in the mode observe, which creates no object.
+func (d deps) keepsHistory(c *controllers) bool { return c.mover != nil && d.opts.enforces() }
 
 func (c *controllers) operations() []move.Progress {
 	if c.mover == nil {
@@ -168,6 +178,7 @@ func (r *reporter) describe(in *status.Instance) {
 	in.Mode = r.mode()
 	in.Fence = r.built.fenceNames(r.opts)
 	in.Scope = string(r.opts.Failover.Policy.Scope)
+	in.NodeFailure = r.opts.Failover.NodeFailure
 }
 
 // report returns what the survey knows, together with the identity and the settings of the process. A standby answers too.

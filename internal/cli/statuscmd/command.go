@@ -11,8 +11,9 @@
 //	leftovers.go    adds what an interrupted test has left
 //	next.go         finds the next step of the set-up
 //	settings.go     words that step for the way of installing, which release.go finds out
-//	screen*.go      print it for people, with the means of printer.go; encode.go prints it for programs
+//	screen*.go      print it for people, with checks.go, outcome.go and printer.go; encode.go prints it for programs
 //
+// history.go is the command history, which has the same flags.
 // The plugin's other commands use connection.go, exec.go, progress.go and prompt.go.
 package statuscmd
 
@@ -223,7 +224,7 @@ func (o *options) run(cmd *cobra.Command, args []string) error {
 	s, err := o.ask(cmd.Context(), about)
 	s.Next = forContext(cmd, s.Next)
 	if err == nil || len(s.Down) > 0 {
-		if err := o.print(cmd.OutOrStdout(), o.printerFor(cmd.OutOrStdout()), s, about); err != nil {
+		if err := o.print(cmd.OutOrStdout(), o.screenFor(cmd.OutOrStdout(), about), s); err != nil {
 			return &ExitError{exitNoAnswer, fmt.Errorf("printing the status: %w", err)}
 		}
 	}
@@ -289,13 +290,17 @@ func (o *options) ask(ctx context.Context, about subject) (status.Status, error)
 
 func (o *options) encodes() bool { return o.output == "json" || o.output == "yaml" }
 
-// print writes to w, with the color and width of like.
-func (o *options) print(w io.Writer, like printer, s status.Status, about subject) error {
+func (o *options) print(w io.Writer, sc screen, s status.Status) error {
 	if o.encodes() {
-		return encode(w, s, o.output)
+		return Encode(w, s, o.output)
 	}
-	_, err := io.WriteString(w, screen{printer: like, about: about, now: o.clock.Now(), wide: o.output == "wide"}.render(s))
+	_, err := io.WriteString(w, sc.render(s))
 	return err
+}
+
+// screenFor returns a screen with the color and the width of w.
+func (o *options) screenFor(w io.Writer, about subject) screen {
+	return screen{printer: o.printerFor(w), about: about, now: o.clock.Now(), wide: o.output == "wide"}
 }
 
 func (o *options) checkFlags() error {
@@ -374,12 +379,17 @@ func takesSequences(w io.Writer) bool {
 	return capable && isFile && term.IsTerminal(int(file.Fd()))
 }
 
-func (o *options) printerFor(w io.Writer) printer {
-	width := maxWidth
-	if file, isFile := w.(*os.File); isFile && term.IsTerminal(int(file.Fd())) {
-		columns, _, _ := term.GetSize(int(file.Fd())) // 0 if it is unknown
-		width = min(max(cmp.Or(columns, maxWidth), minWidth), maxWidth)
+// sizeOf returns zeros unless w is a terminal that knows its size.
+func sizeOf(w io.Writer) (columns, rows int) {
+	if file, isFile := w.(*os.File); isFile {
+		columns, rows, _ = term.GetSize(int(file.Fd()))
 	}
+	return max(columns, 0), max(rows, 0)
+}
+
+func (o *options) printerFor(w io.Writer) printer {
+	columns, _ := sizeOf(w)
+	width := min(max(cmp.Or(columns, defaultWidth), minWidth), maxWidth)
 	if o.output == "wide" {
 		width = 0
 	}

@@ -22,7 +22,7 @@ func TestTerminalDecidesColorAndWidth(t *testing.T) {
 	}{
 		{"auto", "xterm", "", 80, true, 80},
 		{"auto", "xterm", "1", 200, false, maxWidth},
-		{"auto", "dumb", "", 0, false, maxWidth},
+		{"auto", "dumb", "", 0, false, defaultWidth},
 		{"never", "xterm", "", 10, false, minWidth},
 		{"always", "dumb", "1", 80, true, 80},
 	} {

@@ -20,6 +20,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/leftovers"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -84,6 +85,11 @@ type Installation struct {
 	// Pod and Container are the leader's, or empty.
 	Pod       v1.Pod
 	Container v1.Container
+}
+
+// SidecarLease returns the name of the Lease that a sidecar of the driver would hold.
+func SidecarLease(driver string) string {
+	return leader.SanitizeName(coverage.LeasePrefix + strings.ToLower(driver))
 }
 
 // Find returns the installation that would fence a driver's volumes: its sidecar, unless that leaves the pods to

@@ -71,24 +71,32 @@ func (noTransport) RoundTrip(*http.Request) (*http.Response, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// collect asks the leaders of a namespace, or of all. One that does not answer gets a report with that problem.
-func (c *cluster) collect(ctx context.Context, namespace string, query url.Values) ([]status.Report, error) {
+// findLeases returns those of the installations in a namespace, or in all. ignored are those that any user may have made.
+func (c *cluster) findLeases(ctx context.Context, namespace string) (leases, ignored []coordinationv1.Lease, _ error) {
 	list, err := c.CoordinationV1().Leases(namespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.namespace!=" + v1.NamespaceNodeLease})
 	if apierrors.IsForbidden(err) && namespace == "" {
-		return nil, fmt.Errorf("searching for ha-sidecar's Leases: %w; name its namespace with --ha-sidecar-namespace", err)
+		return nil, nil, fmt.Errorf("searching for ha-sidecar's Leases: %w; name its namespace with --ha-sidecar-namespace", err)
 	} else if err != nil {
-		return nil, fmt.Errorf("searching for ha-sidecar's Leases at %s: %w", c.config.Host, cmp.Or(context.Cause(ctx), err))
+		return nil, nil, fmt.Errorf("searching for ha-sidecar's Leases at %s: %w", c.config.Host, cmp.Or(context.Cause(ctx), err))
 	}
-	leases := slices.DeleteFunc(list.Items, func(l coordinationv1.Lease) bool { return !coverage.IsCandidate(l.Name) })
+
+	leases = slices.DeleteFunc(list.Items, func(l coordinationv1.Lease) bool { return !coverage.IsCandidate(l.Name) })
 	if len(leases) == 0 {
-		return nil, notInstalledError(fmt.Sprintf("no ha-sidecar has started in %s: there is no Lease %s*. If it is installed, check its pods and their logs",
+		return nil, nil, notInstalledError(fmt.Sprintf("no ha-sidecar has started in %s: there is no Lease %s*. If it is installed, check its pods and their logs",
 			cmp.Or(namespace, "this cluster"), coverage.LeasePrefix))
 	}
-	var ignored []coordinationv1.Lease
-	if namespace == "" {
-		if leases, ignored, err = c.splitByTrust(ctx, leases); err != nil {
-			return nil, err
-		}
+
+	if namespace != "" {
+		return leases, nil, nil
+	}
+	return c.splitByTrust(ctx, leases)
+}
+
+// collect asks the leaders of a namespace, or of all. One that does not answer gets a report with that problem.
+func (c *cluster) collect(ctx context.Context, namespace string, query url.Values) ([]status.Report, error) {
+	leases, ignored, err := c.findLeases(ctx, namespace)
+	if err != nil {
+		return nil, err
 	}
 	if len(leases) == 0 {
 		return reportUninstalled(ignored), nil

@@ -80,7 +80,7 @@ func TestLeaderIsFound(t *testing.T) {
 			f := newFixture(t)
 			in := f.install(clusterReport(protectedPod))
 			change(f, in)
-			run(t, "status").want(t, 0, "Leader: "+in.leader.Name+" (v0.2.0)", "1 of 1", "!Problems")
+			run(t, "status -o wide").want(t, 0, "Leader: "+in.leader.Name+" (v0.2.0)", "1 of 1", "!Problems")
 		})
 	}
 }
@@ -139,7 +139,8 @@ func TestProblemsThatTheCommandFinds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
 			c.change(f, f.install(clusterReport(protectedPod)))
-			run(t, "status").want(t, c.exit, append(c.texts, "Problems "+c.problem)...)
+			run(t, "status").want(t, c.exit, c.problem+":")
+			run(t, "status -o wide").want(t, c.exit, append(c.texts, "Problems "+c.problem)...)
 		})
 	}
 }
@@ -235,7 +236,7 @@ func TestAddressNeedsNoAPIServer(t *testing.T) {
 	leader := serve(t, f.leaderWith(clusterReport(protectedPod)))
 	t.Setenv("KUBECONFIG", writeFile(t, ""))
 	for _, address := range []string{strings.TrimPrefix(leader.URL, "http://"), leader.URL + "/"} {
-		run(t, "status -n shop --address "+address).want(t, 0, "Version: v0.2.0", "1 of 1")
+		run(t, "status -n shop --address "+address).want(t, 0, "cluster v0.2.0", "1 of 1")
 	}
 	run(t, "status --address "+serve(t, http.NotFoundHandler()).URL).want(t, exitNoAnswer, "it is another program")
 	run(t, "status --address 8080").want(t, exitNoAnswer, "--address", "missing port")

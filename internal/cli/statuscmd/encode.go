@@ -11,13 +11,11 @@ import (
 	"unicode/utf16"
 
 	"go.yaml.in/yaml/v3"
-
-	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// encode prints the status as "json" or "yaml".
-func encode(w io.Writer, s status.Status, format string) error {
-	data, err := json.MarshalIndent(s, "", "  ")
+// Encode prints an object of pkg/status as "json" or "yaml".
+func Encode(w io.Writer, object any, format string) error {
+	data, err := json.MarshalIndent(object, "", "  ")
 	if err != nil {
 		return err
 	}

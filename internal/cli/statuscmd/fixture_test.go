@@ -245,7 +245,8 @@ func run(t *testing.T, line string) result { return runWith(t.Context(), strings
 func runWith(ctx context.Context, args ...string) result {
 	var stdout, stderr strings.Builder
 	root := &cobra.Command{Use: "ha-sidecar", SilenceErrors: true, SilenceUsage: true}
-	root.AddCommand(newCommand(clocktesting.NewFakePassiveClock(now)))
+	clock := clocktesting.NewFakePassiveClock(now)
+	root.AddCommand(newCommand(clock), newHistoryCommand(clock))
 	root.SetArgs(args)
 	root.SetOut(&stdout)
 	root.SetErr(&stderr)

@@ -25,9 +25,9 @@ func TestHolderOfAnEditorsLeaseIsNotAsked(t *testing.T) {
 	f.installRolesIn("ha-sidecar")
 	f.install(clusterReport(protectedPod))
 	forged := f.install(sidecarReport()).leader.Name
-	run(t, "status").want(t, 0, "1 of 1", "LeaseIgnored", "ceph-csi/ha-sidecar-rbd-csi-ceph-com", "!"+forged)
+	run(t, "status -o wide").want(t, 0, "1 of 1", "LeaseIgnored", "ceph-csi/ha-sidecar-rbd-csi-ceph-com", "!"+forged)
 	f.faults["/clusterroles"] = forbid
-	run(t, "status").want(t, 0, forged, "!LeaseIgnored")
+	run(t, "status -o wide").want(t, 0, forged, "!LeaseIgnored")
 }
 
 func TestLeaseWithoutRolesIsAskedOnlyByItsNamespace(t *testing.T) {

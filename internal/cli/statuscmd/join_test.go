@@ -105,5 +105,6 @@ func TestProblemOfAnObjectIsShownOnce(t *testing.T) {
 		r.Instance.Problems = append(blockedMoves()[0].Instance.Problems, status.Problem{Code: status.NotEnforcing, Message: "observes"})
 		f.install(r)
 	}
-	run(t, "status").want(t, exitUnprotected, rbd+": observes", "cluster: observes UnknownAnnotation (warning) What: Pod shop", "!stall-timeout UnknownAnnotation")
+	run(t, "status").want(t, exitUnprotected, "NotEnforcing (2 times)", "UnknownAnnotation: Pod shop")
+	run(t, "status -o wide").want(t, exitUnprotected, rbd+": observes", "cluster: observes UnknownAnnotation (warning) What: Pod shop", "!stall-timeout UnknownAnnotation")
 }

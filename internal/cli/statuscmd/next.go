@@ -37,6 +37,7 @@ var steps = []func(setup) status.Next{
 	setup.testOtherVolumes,
 	setup.addPowerFence,
 	setup.testPowerDevices,
+	setup.startNodes,
 	setup.overrideBudgets,
 	setup.prepareAttacher,
 }
@@ -305,6 +306,16 @@ func (s setup) testPowerDevices() status.Next {
 	}
 }
 
+// startNodes comes before the steps for what only seems to be set up wrongly while a node is down, such as an attacher
+// with one ready replica.
+func (s setup) startNodes() status.Next {
+	down := listDownNodes(status.Status{Instances: []status.Instance{s.Instance}})
+	if len(down) == 0 || len(s.Outages) > 0 || !slices.ContainsFunc(s.pods, isAtRisk) {
+		return status.Next{}
+	}
+	return status.Next{Why: describeDownNodes(down, s.pods), Command: AskAgain}
+}
+
 func (s setup) overrideBudgets() status.Next {
 	i := slices.IndexFunc(s.ownPods, func(p status.Pod) bool {
 		return move.Reason(p.LostPath.Reason) == move.DisruptionBudget && !p.LostPath.Protected()
@@ -352,15 +363,30 @@ func describeRest(s status.Status) string {
 	return "Not all pods are protected. Follow the remedies of the status of all namespaces."
 }
 
-// proposeDrill gives a cluster without stateful pods one that can be moved.
-func proposeDrill(s status.Status) status.Next {
+// ListFencedClasses returns the classes that declare a storage fence. Those whose fence has passed its test come first.
+func ListFencedClasses(s status.Status) []string {
+	var proven, others []string
 	for _, in := range s.Instances {
-		if i := slices.IndexFunc(in.Classes, isFenced); i >= 0 && len(s.Pods) == 0 {
-			return status.Next{
-				Why:     "There is no stateful pod yet. This starts a small one, with which you can try a failover.",
-				Command: "kubectl ha-sidecar drill " + release.ShellWord(in.Classes[i].Name) + " | kubectl apply -f -",
+		for _, c := range in.Classes {
+			if isFenced(c) {
+				proven = append(proven, c.Name)
+			} else if c.Declared {
+				others = append(others, c.Name)
 			}
 		}
 	}
-	return status.Next{}
+	return append(proven, others...)
+}
+
+// proposeDrill lets a cluster without stateful pods prove its failover.
+func proposeDrill(s status.Status) status.Next {
+	classes := ListFencedClasses(s)
+	if len(classes) == 0 || len(s.Pods) > 0 {
+		return status.Next{}
+	}
+
+	return status.Next{
+		Why:     "There is no stateful pod yet. To prove a failover, this starts a small one, and names a machine for you to cut.",
+		Command: "kubectl ha-sidecar drill --run " + release.ShellWord(classes[0]),
+	}
 }

@@ -70,7 +70,7 @@ func TestStatusEndsInTheOneNextStep(t *testing.T) {
 		"an unlisted driver has passed": {edits{undeclared(false, status.Passed)}, declare, "two nodes may write"},
 		"a failed test is not repeated": {edits{undeclared(true, status.Failed)}, initPower, "shop/db-0"},
 		"the fence has passed":          {edits{observing}, upgrade + "failover.mode=enforce", ""},
-		"there is no pod to move":       {edits{noPods}, "kubectl ha-sidecar drill fast | kubectl apply -f -", ""},
+		"there is no pod to move":       {edits{noPods}, "kubectl ha-sidecar drill --run fast", ""},
 
 		"the first failover waits for no share or attacher": {edits{withShare, withLoneAttacher, observing}, upgrade + "failover.mode=enforce", ""},
 		"a share":                               {edits{withShare}, initPower, "wiki/files-0"},

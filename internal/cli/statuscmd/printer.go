@@ -78,6 +78,34 @@ func Wrap(first, rest, text string, width int) (lines []string) {
 	return append(lines, strings.TrimSuffix(line, " "))
 }
 
+// countLines counts the lines that a text fills on the terminal, where one that is too long fills several.
+func (p printer) countLines(text string) (lines int) {
+	for line := range strings.Lines(text) {
+		lines++
+		if p.width > 0 {
+			lines += max(visibleLength(line)-2, 0) / p.width // without its line break, a full line does not wrap
+		}
+	}
+	return lines
+}
+
+// cut leaves out the end of a text that fills more than so many lines, and says so.
+func (p printer) cut(text string, height int) string {
+	if p.countLines(text) <= height {
+		return text
+	}
+
+	const note = "... the rest does not fit: ask without --watch\n"
+	var kept string
+	for line := range strings.Lines(text) {
+		if p.countLines(kept+line+note) > height {
+			break
+		}
+		kept += line
+	}
+	return kept + note
+}
+
 // visibleLength counts the characters of a text without its colors.
 func visibleLength(text string) int {
 	return utf8.RuneCountInString(styleSequence.ReplaceAllString(text, ""))

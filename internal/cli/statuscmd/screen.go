@@ -20,6 +20,9 @@ const (
 	namesShown = 3
 	minWidth   = 60
 	maxWidth   = 100
+	// defaultWidth and defaultHeight are those of a screen that is no terminal. Of 24 lines, one has the command.
+	defaultWidth  = 80
+	defaultHeight = 23
 	// outageLines is the height of the screen while one pod is down. Causes are shortened to fit, and remedies are not.
 	outageLines   = 12
 	maxCauseLines = 5
@@ -32,7 +35,7 @@ const (
 // The columns in which values begin.
 const (
 	settingColumn  = len("  Unmonitored nodes:  ")
-	coverageColumn = len("  If it lost power with its BMC:  ")
+	coverageColumn = len("  In other namespaces (add -A):   ")
 	detailColumn   = len("    Example:  ")
 )
 
@@ -42,23 +45,47 @@ type screen struct {
 	about subject
 	now   time.Time
 	wide  bool
+	// watches is true for a frame of --watch.
+	watches bool
+	// height is how many lines of a terminal the screen may fill.
+	height int
+	// rows is the length of a list that is not wide; 0 for rowsShown.
+	rows int
 	// causeLines is how many lines an explanation or an error may take; 0 for any number.
 	causeLines int
 	// breakersClosed is true if no installation has an open or a half-open circuit breaker.
 	breakersClosed bool
 }
 
-// render returns the screen's text. While a pod is down, only a wide screen shows more than the outage.
+// render returns the screen's text. Only a wide screen, and that of a named object, may be higher than sc.height.
 func (sc screen) render(s status.Status) string {
-	if len(s.Down) == 0 || sc.wide {
-		return sc.draw(screen.showAll, s) + sc.formatEnd(s)
+	sc.breakersClosed = !slices.ContainsFunc(s.Instances, func(in status.Instance) bool { return strings.HasSuffix(in.Breaker.State, "open") })
+
+	switch {
+	case len(s.Down) > 0 && !sc.wide:
+		return sc.renderOutages(s)
+	case sc.about.hasNextStep() && !sc.wide:
+		return sc.renderOverview(s)
 	}
-	for sc.causeLines = maxCauseLines; ; sc.causeLines-- {
-		text := sc.draw(screen.showOutages, s)
-		if sc.causeLines == 1 || strings.Count(text, "\n") <= outageLines*len(s.Down) {
-			return text
+
+	body, end := sc.draw(screen.showAll, s), sc.formatEnd(s)
+	if sc.watches && sc.height > 0 {
+		body = sc.cut(body, sc.height-sc.countLines(end))
+	}
+	return body + end
+}
+
+// renderOutages shortens the causes, and then the list, until the screen fits. It never shortens a remedy.
+func (sc screen) renderOutages(s status.Status) (text string) {
+	height := min(outageLines*len(s.Down), cmp.Or(sc.height, defaultHeight))
+	for sc.rows = rowsShown; sc.rows > 0; sc.rows-- {
+		for sc.causeLines = maxCauseLines; sc.causeLines > 0; sc.causeLines-- {
+			if text = sc.draw(screen.showOutages, s); sc.countLines(text) <= height {
+				return text
+			}
 		}
 	}
+	return text
 }
 
 func (sc screen) draw(show func(screen, status.Status), s status.Status) string {
@@ -84,7 +111,6 @@ func (sc screen) showAll(s status.Status) {
 	for _, in := range s.Instances {
 		sc.showInstance(in)
 	}
-	sc.breakersClosed = !slices.ContainsFunc(s.Instances, func(in status.Instance) bool { return strings.HasSuffix(in.Breaker.State, "open") })
 	if len(s.Instances) > 0 {
 		switch {
 		case len(s.Pods) == 0 && !allSurveyed(s):
@@ -171,6 +197,9 @@ func (sc screen) showMode(in status.Instance) {
 	}
 	sc.setting("Mode:", "%s%s", sc.paint(mode, in.Mode), scope)
 	sc.setting("Fence:", "%s", in.Fence)
+	if in.NodeFailure != "" {
+		sc.setting("A node is dead:", "%s", describeNodeFailure(in.NodeFailure))
+	}
 }
 
 func (sc screen) showBreaker(b status.Breaker, nodes []status.Node) {
@@ -281,12 +310,12 @@ func firstRows[T any](sc screen, rows []T) []T {
 	if sc.wide {
 		return rows
 	}
-	return rows[:min(len(rows), rowsShown)]
+	return rows[:min(len(rows), cmp.Or(sc.rows, rowsShown))]
 }
 
 func (sc screen) showOmitted(column, rows int) {
-	if !sc.wide && rows > rowsShown {
-		sc.field(column, "", "and %s more: add -o wide", rows-rowsShown)
+	if omitted := rows - cmp.Or(sc.rows, rowsShown); !sc.wide && omitted > 0 {
+		sc.field(column, "", "and %s more: add -o wide", omitted)
 	}
 }
 

@@ -177,6 +177,13 @@ func TestGoldenOutput(t *testing.T) {
 		{"breaker", "status -A", podsBehindTheBreaker(), exitUnprotected},
 		{"drill", "status pod/drill-0", afterTheDrill(), exitUnprotected},
 		{"calm", "status", failoverThatGoesWell(), exitUnprotected},
+		{"three-fresh", "status -A", threeMachines(isFresh), exitUnprotected},
+		{"three-protected", "status -A", threeMachines(), 0},
+		{"three-moving", "status -A", threeMachines(isMoving), exitUnprotected},
+		{"three-moved", "status -A", threeMachines(hasMoved), exitUnprotected},
+		{"three-warnings", "status -A", threeMachines(hasFiveWarnings), 0},
+		{"large-down", "status -A", thousandPods(true), exitUnprotected},
+		{"large-moved", "status -A", thousandPods(false), exitUnprotected},
 		{"pod", "status pod/db-0", podWithHistory(), exitUnprotected},
 		{"node", "status node/worker-5", nodeOfTwoInstallations(), exitUnprotected},
 		{"wide", "status -A -o wide", massFailure(), exitUnprotected},
@@ -203,7 +210,13 @@ func TestGoldenOutput(t *testing.T) {
 			if strings.Contains(c.line, " -o ") {
 				return
 			}
-			for line := range strings.SplitSeq(styleSequence.ReplaceAllString(r.stdout, ""), "\n") {
+
+			// The screen of one object has all that is known of it, and its table is not wrapped.
+			text := styleSequence.ReplaceAllString(r.stdout, "")
+			if !strings.Contains(c.line, "/") {
+				wantOneScreen(t, text)
+			}
+			for line := range strings.SplitSeq(text, "\n") {
 				if len(line) > maxWidth || strings.HasSuffix(line, " ") {
 					t.Errorf("%q is too long, or ends with a blank", line)
 				}
@@ -242,10 +255,10 @@ func TestScreenSaysOnlyWhatIsKnown(t *testing.T) {
 		"a pod that was moved and is pending": {"status pod/db-0", func(r *status.Report) { *r = podWithHistory()[0]; r.Pods = nil }, exitUnprotected,
 			[]string{"Pod shop/db-0 is on no node now", "Last move"}},
 		"a pod that nothing is known of": {"status pod/db-9", func(r *status.Report) { r.Pods = nil }, exitNoAnswer, []string{"error: pod shop/db-9 does not exist, has no claim"}},
-		"no circuit breaker":             {"status", func(r *status.Report) { r.Instance.Breaker.Limit = -1 }, 0, []string{"Circuit breaker: off"}},
+		"no circuit breaker":             {"status", func(r *status.Report) { r.Instance.Breaker.Limit = -1 }, 0, []string{"the circuit breaker is off"}},
 		"a way of a newer leader":        {"status pod/db-0", func(r *status.Report) { r.Pods[0].DeadNode.Way = "Watchdog" }, 0, []string{"would move (Watchdog)"}},
 		"a result of a newer leader":     {"status", func(r *status.Report) { r.Pods[0].DeadNode.Result = "Maybe" }, exitUnprotected, []string{"hung: 0 of 1"}},
-		"moves of other namespaces": {"status -n kafka", func(r *status.Report) {
+		"moves of other namespaces": {"status -n kafka -o wide", func(r *status.Report) {
 			*r = blockedMoves()[0]
 			r.Instance.PastMoves = podWithHistory()[0].Instance.PastMoves
 		}, 0,
@@ -272,10 +285,8 @@ func TestLongListsAreShortenedUnlessWide(t *testing.T) {
 	}
 	newFixture(t).install(r)
 	short := run(t, "status")
-	short.want(t, exitUnprotected, "item-4", "!item-5", "!OptedOut", "item-2 and 4 more", "and 3 more: add -o wide")
-	if n := strings.Count(short.stdout, "more: add -o wide"); n != 5 {
-		t.Errorf("%d lists are shortened, want 5", n)
-	}
+	short.want(t, exitUnprotected, "Reason-item-6", "!OptedOut", "Add -o wide for 11 more")
+	wantOneScreen(t, short.stdout)
 	run(t, "status -o wide").want(t, exitUnprotected, "volume item-6 (all nodes)", "claim shop/item-6", "OptedOut (lost path, hang): 1 pod", "!more")
 }
 

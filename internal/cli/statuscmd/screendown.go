@@ -92,10 +92,14 @@ func (sc screen) showMerged(outages []status.Outage) {
 		groups[answer] = append(groups[answer], o)
 	}
 
+	omitted := len(outages)
 	for _, answer := range firstRows(sc, answers) {
 		sc.showOutage(groups[answer])
+		omitted -= len(groups[answer])
 	}
-	sc.showOmitted(2, len(answers))
+	if omitted > 0 {
+		sc.field(2, "", "and %s more: add -o wide", omitted)
+	}
 }
 
 // answerOf returns what the outages of one entry have in common. Unless the screen is wide, they may differ in the

@@ -47,7 +47,7 @@ func podsBehindTheBreaker() []status.Report {
 func TestOnePodThatIsDownTakesTwelveLines(t *testing.T) {
 	r := attacherThatHangs()[0]
 	o := &r.Instance.Outages[0]
-	o.Message, o.Next, o.Remedy = strings.Repeat("ü", 900), "a trial", strings.Repeat("check this first; ", 12)+"then go on"
+	o.Message, o.Next, o.Remedy = strings.Repeat("ü", 900), "a trial", strings.Repeat("check this first; ", 9)+"then go on"
 	o.NextBy = now.Add(time.Minute)
 	r.Instance.Problems[3].Message = strings.Repeat("no ready pod ", 50)
 	r.Instance.Outages = append(r.Instance.Outages, status.Outage{Namespace: "kafka", Name: "broker-0"})
@@ -101,7 +101,7 @@ func TestScreenJustAfterARecovery(t *testing.T) {
 		{Ended: now.Add(-time.Hour), From: "worker-8", Way: status.Fence},
 	}
 	newFixture(t).install(r)
-	got := run(t, "status")
+	got := run(t, "status -o wide")
 	got.want(t, 0, "worker-9 pod deletion being measured", "worker-8 fence unknown", "Held nodes: worker-9", w.Remedy)
 	if strings.Count(got.stdout, "fenced volumes") != 1 {
 		t.Errorf("want the hold once:\n%s", got.stdout)

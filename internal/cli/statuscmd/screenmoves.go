@@ -3,10 +3,13 @@ package statuscmd
 import (
 	"cmp"
 	"fmt"
+	"io"
 	"slices"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -52,7 +55,7 @@ func (sc screen) showPastMoves(moves []status.PastMove) {
 	if len(moves) == 0 {
 		return
 	}
-	moves = survey.JoinPastMoves(moves)
+	moves = move.JoinPastMoves(moves)
 	if sc.about.pod != "" {
 		sc.showTimeline(moves[0])
 		return
@@ -65,6 +68,12 @@ func (sc screen) showPastMoves(moves []status.PastMove) {
 			m.From, pastWay(m), sc.downtime(m))
 	}
 	sc.showOmitted(2, len(moves))
+}
+
+// PrintTimeline prints the times of a move's steps.
+func PrintTimeline(w io.Writer, m status.PastMove) {
+	sc := (&options{clock: clock.RealClock{}, color: "never"}).screenFor(w, subject{})
+	_, _ = io.WriteString(w, sc.draw(func(sc screen, _ status.Status) { sc.showTimeline(m) }, status.Status{})) // the command's work is done
 }
 
 // showTimeline leaves out the steps whose time is not known.
@@ -89,7 +98,8 @@ func (sc screen) showTimeline(m status.PastMove) {
 	}, func(s step) bool { return s.at.IsZero() })
 	// Kubernetes keeps whole seconds, and a Deployment creates a successor before the fence.
 	slices.SortStableFunc(steps, func(a, b step) int { return cmp.Compare(a.at.Unix(), b.at.Unix()) })
-	sc.heading(fmt.Sprintf("Last move: %s ago, off %s (%s, %s)", sc.age(m.Ended), m.From, cmp.Or(failures[m.Failure], string(m.Failure)), pastWay(m)))
+	nodes := move.Join(" to ", "off "+m.From, m.To)
+	sc.heading(fmt.Sprintf("Last move: %s ago, %s (%s, %s)", sc.age(m.Ended), nodes, cmp.Or(failures[m.Failure], string(m.Failure)), pastWay(m)))
 	for _, s := range steps {
 		elapsed := time.Duration(s.at.Unix()-steps[0].at.Unix()) * time.Second
 		sc.line("  %s\t%s\t+%s", s.name, s.at.UTC().Format("Jan 02 15:04:05 UTC"), elapsed)

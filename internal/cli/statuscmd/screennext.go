@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -38,12 +39,29 @@ func forContext(cmd *cobra.Command, next status.Next) status.Next {
 	return next
 }
 
-// formatEnd ends the status of a whole cluster with its next step, or says that there is none.
+// formatEnd ends the status with the outcome of the last move, and with the next step or that there is none. A user who
+// watches a move gets only its outcome.
 func (sc screen) formatEnd(s status.Status) string {
-	if sc.about.hasNextStep() && s.Next.Command == "" && len(s.Down) == 0 && len(s.Pods) > 0 {
-		return "\nNo step is left.\n"
+	var outcome string
+	if len(s.Down)+s.DownElsewhere == 0 {
+		outcome = sc.describeOutcome(s)
 	}
+
+	switch {
+	case sc.watches && outcome != "":
+		return sc.formatParagraph(move.Join(" ", outcome, describeDownNodes(listDownNodes(s), s.Pods)))
+	case !sc.about.hasNextStep():
+		return ""
+	case s.Next.Command == "" && len(s.Down) == 0 && len(s.Pods) > 0:
+		return sc.formatParagraph(move.Join(" ", outcome, "No step is left."))
+	}
+
+	s.Next.Why = move.Join(" ", outcome, s.Next.Why)
 	return sc.formatNext(s.Next)
+}
+
+func (p printer) formatParagraph(text string) string {
+	return "\n" + strings.Join(Wrap("", "", plain(text), p.width), "\n") + "\n"
 }
 
 // formatNext never wraps the command, so that it can be pasted.
@@ -52,6 +70,5 @@ func (p printer) formatNext(next status.Next) string {
 		return ""
 	}
 
-	why := strings.Join(Wrap("", "", plain(next.Why), p.width), "\n")
-	return fmt.Sprintf("\n%s\n%s %s\n", why, p.paint(bold, "Next:"), plain(next.Command))
+	return fmt.Sprintf("%s%s %s\n", p.formatParagraph(next.Why), p.paint(bold, "Next:"), plain(next.Command))
 }

@@ -22,7 +22,7 @@ var forecasts = [...]struct{ name, label string }{
 	{"lost path", "  If the volume were lost:"},
 	{"hang", "  If the machine hung:"},
 	{"stop", "  If its platform stopped it:"},
-	{"power loss", "  If it lost power with its BMC:"},
+	{"power loss", "  If its cord were pulled:"},
 }
 
 // decisive is how many of the forecasts count for the exit code.
@@ -30,6 +30,10 @@ const decisive = 2
 
 func outcomesOf(p status.Pod) [len(forecasts)]status.Outcome {
 	return [...]status.Outcome{p.LostPath, p.DeadNode, p.Stopped, p.PowerLoss}
+}
+
+func coveragesOf(p status.Protection) [len(forecasts)]status.Coverage {
+	return [...]status.Coverage{p.LostPath, p.DeadNode, p.Stopped, p.PowerLoss}
 }
 
 func (sc screen) showProtection(s status.Status) {
@@ -44,15 +48,11 @@ func (sc screen) showProtection(s status.Status) {
 		where += " in namespace " + sc.about.namespace
 	}
 	sc.heading(fmt.Sprintf("Stateful pods%s: %d", cmp.Or(where, " in all namespaces"), s.Protection.Pods))
-	leftOut := 0
-	for _, pod := range s.Pods {
-		if isLeftOut(pod) {
-			leftOut++
-		}
-	}
-	for i, c := range [...]status.Coverage{s.Protection.LostPath, s.Protection.DeadNode, s.Protection.Stopped, s.Protection.PowerLoss} {
+	leftOut := countPods(s.Pods, isLeftOut)
+	for i, c := range coveragesOf(s.Protection) {
 		if c.Protected+c.Observed+len(c.Blocked) > 0 {
-			sc.showCoverage(i, c, s.Protection.Pods, leftOut)
+			color, count, notes := wordCoverage(i, c, s.Protection.Pods, leftOut)
+			sc.field(coverageColumn, forecasts[i].label, "%s%s", sc.paint(color, count), notes)
 		}
 	}
 	if other := s.Elsewhere; other.Pods > 0 {
@@ -66,8 +66,9 @@ func (sc screen) showProtection(s status.Status) {
 	sc.showBlocked(s.Pods)
 }
 
-func (sc screen) showCoverage(forecast int, c status.Coverage, pods, leftOut int) {
-	color, notes := green, ""
+// wordCoverage says how many pods would move in one forecast, and what else there is to know of the others.
+func wordCoverage(forecast int, c status.Coverage, pods, leftOut int) (color style, count, notes string) {
+	color = green
 	if c.Observed > 0 {
 		color, notes = yellow, fmt.Sprintf("; enforce would move %d", c.Protected+c.Observed)
 	}
@@ -77,7 +78,7 @@ func (sc screen) showCoverage(forecast int, c status.Coverage, pods, leftOut int
 	if leftOut > 0 {
 		notes += fmt.Sprintf("; %d left out on purpose", leftOut)
 	}
-	sc.field(coverageColumn, forecasts[forecast].label, "%s%s", sc.paint(color, fmt.Sprintf("%d of %d would move", c.Protected, pods)), notes)
+	return color, fmt.Sprintf("%d of %d would move", c.Protected, pods), notes
 }
 
 // severity is the color of a forecast in which a pod stays.

@@ -15,7 +15,7 @@ func TestSidecarWithoutFailoverLeavesItsPodsToCluster(t *testing.T) {
 		code             int
 		text             string
 	}{
-		"off":            {"off", false, true, 0, "left to ha-sidecar cluster"},
+		"off":            {"off", false, true, 0, "leaves the failover to ha-sidecar cluster"},
 		"no attacher":    {"off", true, true, 0, "!NotEnforcing"},
 		"off and alone":  {"off", false, false, exitUnprotected, "NotEnforcing"},
 		"observes":       {"observe", true, true, exitUnprotected, "NotEnforcing"},

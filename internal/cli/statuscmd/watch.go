@@ -72,7 +72,15 @@ func (o *options) printFrame(out io.Writer, s status.Status, about subject, redr
 	} else if o.output != "json" {
 		frame.WriteString(o.clock.Now().UTC().Format("--- 15:04:05 UTC\n"))
 	}
-	if err := o.print(&frame, o.printerFor(out), s, about); err != nil {
+
+	// One line has the time, and one the cursor.
+	sc := o.screenFor(out, about)
+	sc.watches = true
+	if _, rows := sizeOf(out); redraws && rows > 0 {
+		sc.height = max(rows-2, 1)
+	}
+
+	if err := o.print(&frame, sc, s); err != nil {
 		return err
 	}
 	_, err := frame.WriteTo(out)

@@ -30,7 +30,7 @@ func TestWorkloadStandsForItsPodsEvenIfTheyAreGone(t *testing.T) {
 	run(t, "status sts/typo").want(t, exitNoAnswer, "StatefulSet typo")
 	run(t, "status sts/secret").want(t, exitNoAnswer, "ha-sidecar-status; without them, annotate your pod or claim ha-sidecar.io/forecast=enabled")
 	run(t, "status -n typo").want(t, exitNoAnswer, "namespace typo does not exist")
-	run(t, "status -n secret").want(t, 0, "Down in other namespaces (add -A): 1 pod")
+	run(t, "status -n secret").want(t, 0, "Down now in other namespaces (add -A): 1 pod")
 }
 
 func TestNextLeaderIsAskedIfTheFirstDies(t *testing.T) {
@@ -44,7 +44,7 @@ func TestNextLeaderIsAskedIfTheFirstDies(t *testing.T) {
 			f.mu.Unlock()
 			die(w, r)
 		})
-		run(t, "status").want(t, 0, in.standby.Name)
+		run(t, "status -o wide").want(t, 0, in.standby.Name)
 	}
 }
 
@@ -97,5 +97,6 @@ func TestPowerLossAloneIsShownButPasses(t *testing.T) {
 	pod := protectedPod
 	pod.PowerLoss = status.Outcome{Result: status.Blocked, Reason: "NoFence", Remedy: "add an outlet"}
 	newFixture(t).install(clusterReport(pod))
-	run(t, "status").want(t, 0, "with its BMC: 0 of 1 would move", "add an outlet", "!platform")
+	run(t, "status").want(t, 0, "cord were pulled: 0 of 1 would move", "!platform")
+	run(t, "status -o wide").want(t, 0, "cord were pulled: 0 of 1 would move", "add an outlet", "!platform")
 }

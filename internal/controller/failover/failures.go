@@ -2,7 +2,6 @@ package failover
 
 import (
 	"cmp"
-	"encoding/json"
 	"maps"
 	"slices"
 	"time"
@@ -15,7 +14,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
-	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 const (
@@ -83,9 +81,9 @@ func (c *failureCollector) findRecentMoves() map[string]time.Time {
 			continue
 		}
 
-		if at := lastMoveOf(pv); at.After(since) {
+		if m, _ := move.LastMoveOf(pv); m.Ended.After(since) {
 			namespace := pv.Spec.ClaimRef.Namespace
-			ended[namespace] = move.Latest(ended[namespace], at)
+			ended[namespace] = move.Latest(ended[namespace], m.Ended)
 		}
 	}
 	return ended
@@ -96,20 +94,6 @@ func (c *failureCollector) movesPodsOf(pv *v1.PersistentVolume) bool {
 	drivers := c.controller.cfg.Drivers
 	source := kube.CSISource(pv)
 	return source != nil && drivers.Has(source.Driver) && !drivers.HasSidecar(source.Driver)
-}
-
-// lastMoveOf returns when a volume's last move ended. It is zero without a readable record.
-func lastMoveOf(pv *v1.PersistentVolume) time.Time {
-	record := pv.Annotations[status.AnnotationLastMove]
-	if record == "" {
-		return time.Time{}
-	}
-
-	var m status.PastMove
-	if err := json.Unmarshal([]byte(record), &m); err != nil {
-		return time.Time{}
-	}
-	return m.Ended
 }
 
 // boundNamespaces names the namespaces with the oldest moves, so that a later move renames no alert that fires.

@@ -75,6 +75,10 @@ func (t *Tracker) describe(o *outage, e explanation, subject move.Subject, now t
 		Step: e.step, Reason: string(why.Reason), Message: why.Explanation(), LastError: e.shownError(),
 	}
 
+	if o.isSuccessor && !o.gone {
+		out.To = o.pod.Spec.NodeName
+	}
+
 	pod := downPod{
 		downFor: now.Sub(move.Latest(o.since, o.waivedUntil)), stays: o.stays(e, now),
 		inMaintenance: t.isInMaintenance(*o), workloadAtFault: o.workloadAtFault,

@@ -177,9 +177,16 @@ func (t *Tracker) waitingForMoves() (waiting []outage) {
 	for _, m := range slices.Concat(t.cfg.Operations(), t.cfg.Failover.Plan().Pending()) {
 		for _, name := range m.Volumes {
 			pv, err := t.volumes.Get(name)
-			if err == nil && m.Node != "" {
-				waiting = append(waiting, t.waitingFor(pv, failure{node: m.Node, kind: status.LostPath, since: cmp.Or(m.Since, t.cfg.Clock.Now())})...)
+			if err != nil || m.Node == "" {
+				continue
 			}
+
+			// The move off a dead node goes on for a moment after its attachments are gone.
+			f := failure{node: m.Node, kind: status.LostPath, since: cmp.Or(m.Since, t.cfg.Clock.Now())}
+			if !t.IsUp(m.Node) {
+				f.kind = status.DeadNode
+			}
+			waiting = append(waiting, t.waitingFor(pv, f)...)
 		}
 	}
 	return waiting
@@ -205,6 +212,10 @@ func (t *Tracker) onFailedVolumes() (hit []outage) {
 
 			if v.Key.Everywhere() || pod.Spec.NodeName == v.Key.Node {
 				f := failure{node: pod.Spec.NodeName, kind: status.LostPath, since: v.Since, detail: move.Join(": ", "a volume fails", cmp.Or(v.Message, v.Reason))}
+				if v.Source == volume.SourceNode {
+					f.kind = status.DeadNode
+				}
+
 				o := f.noticedBy(pod, noticedWithin).hit(pod)
 				o.showsLate = !v.AlsoReported // The verdict then has the time of an earlier failure.
 				hit = append(hit, o)

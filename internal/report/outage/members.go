@@ -135,7 +135,7 @@ func (t *Tracker) findUnrecordedMove(pv *v1.PersistentVolume) (m status.PastMove
 	}
 
 	// A leader that only finishes a move does not know its pods.
-	last, isRecorded := recordOf(pv)
+	last, isRecorded := move.LastMoveOf(pv)
 	if isRecorded && last.Recovered.IsZero() {
 		return last, len(last.Pods) == 0
 	}

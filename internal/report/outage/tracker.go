@@ -14,7 +14,8 @@
 //	memory.go      adds what only a running leader knows, which can bring a page forward
 //	explain.go     adds the step and what it waits for, with causes.go, localvolumes.go and waits.go
 //	describe.go    words the outage, and adds the next step or the remedy that advice.go allows
-//	history.go     completes the record of a move, with the times of attaches.go
+//	observation.go hands the outages and the records of moves to the history
+//	lastmove.go    completes the record of a move, with the times of attaches.go
 //	members.go     finds the members that StatefulSets lack because of ha-sidecar
 //	leaderless.go  runs all this once, for a command that finds no leader
 package outage
@@ -129,6 +130,8 @@ type Tracker struct {
 	durations                                   *metrics.HistogramVec
 	// last has the outages of the last check, by pod. Only Run replaces it, so that asking changes nothing.
 	last atomic.Pointer[map[string]outage]
+	// described has them as status shows them.
+	described atomic.Pointer[[]status.Outage]
 	// checkedAt is the time of that check. It is zero until the second one.
 	checkedAt      atomic.Pointer[time.Time]
 	missingObjects atomic.Pointer[missingObjects]
@@ -255,7 +258,7 @@ func (t *Tracker) find() map[string]outage {
 // check finds and remembers the outages, and then makes the API requests that follow from them.
 func (t *Tracker) check(ctx context.Context) error {
 	found := t.find()
-	t.explainAll(found)
+	t.described.Store(new(t.explainAll(found)))
 	t.attaches.forgetBefore(t.cfg.Clock.Now().Add(-attachesKeptFor))
 
 	before := *t.last.Swap(&found)

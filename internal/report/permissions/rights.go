@@ -6,6 +6,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/holdstore"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/history"
 )
 
 // The lists leave out the rights that only some classes or flags need.
@@ -102,6 +103,14 @@ func StoredHolds(driver string) []Right {
 	return []Right{
 		{Resource: "configmaps", Verbs: "create", Namespace: OwnNamespace},
 		{Resource: "configmaps", Verbs: "get update", Namespace: OwnNamespace, Name: holdstore.ConfigMapName(driver)},
+	}
+}
+
+// History is what the installation with a Lease needs to store its outages.
+func History(lease string) []Right {
+	return []Right{
+		{Resource: "configmaps", Verbs: "create", Namespace: OwnNamespace},
+		{Resource: "configmaps", Verbs: "get update", Namespace: OwnNamespace, Name: history.ConfigMapName(lease)},
 	}
 }
 

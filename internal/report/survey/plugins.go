@@ -33,6 +33,15 @@ func (s *Surveyor) checkPlugins() (problems []status.Problem) {
 		}
 	}
 
+	// A plugin without volumes has nothing to unmount. A sidecar's own driver is about to have some.
+	if s.cfg.Drivers.IsCluster() && len(intolerant) > 0 {
+		inUse := s.driversWithVolumes()
+		maps.DeleteFunc(intolerant, func(_, driver string) bool {
+			isKnown := get[storagev1.CSIDriver](s.csiDrivers, driver) != nil // otherwise the name is only that of a folder
+			return isKnown && !inUse.Has(driver)
+		})
+	}
+
 	taint := hold.Taint(s.cfg.Drivers.Name())
 	for _, name := range slices.Sorted(maps.Keys(intolerant)) {
 		remedy := fmt.Sprintf("add the toleration {key: %s, operator: Exists} to that DaemonSet", taint.Key)
@@ -47,6 +56,14 @@ func (s *Surveyor) checkPlugins() (problems []status.Problem) {
 		})
 	}
 	return append(problems, s.checkTiedPods()...)
+}
+
+func (s *Surveyor) driversWithVolumes() sets.Set[string] {
+	drivers := sets.New[string]()
+	for _, pv := range list[v1.PersistentVolume](s.volumes) {
+		drivers.Insert(move.StorageOf(pv).Driver)
+	}
+	return drivers
 }
 
 // checkTiedPods finds the pods that only one node can run, and that a hold would keep off that node. It leaves out the

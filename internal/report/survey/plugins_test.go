@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
@@ -33,6 +34,8 @@ func TestNodePluginThatDoesNotTolerateTheHoldIsFound(t *testing.T) {
 		"another driver":          {paths: []string{kubelet + "/plugins/other.example.com", registry}},
 		"no DaemonSet":            {paths: usual, owner: "ReplicaSet"},
 		"cluster, any driver":     {paths: []string{kubelet + "/plugins/other", registry}, cluster: true, isFound: true},
+		"cluster, with volumes":   {paths: usual, cluster: true, isFound: true},
+		"cluster, no volumes":     {paths: []string{kubelet + "/plugins/idle.example.com", registry}, cluster: true},
 		"cluster, a log shipper":  {paths: []string{"/var/log", "/opt/plugins/log"}, cluster: true},
 		"cluster, a driver's key": {paths: usual, cluster: true, tolerates: &v1.Toleration{Key: volume.HoldKey(driver), Operator: v1.TolerationOpExists}, isFound: true},
 	} {
@@ -49,6 +52,7 @@ func TestNodePluginThatDoesNotTolerateTheHoldIsFound(t *testing.T) {
 				}
 				f.api.Add(pod)
 			}
+			f.api.Add(&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: "idle.example.com"}})
 			if tc.cluster {
 				f.cfg.Drivers = volume.ClusterDrivers(nil, nil)
 			}

@@ -214,6 +214,11 @@ true
 {{- if hasSuffix "-" $name -}}{{ $name }}X{{- else -}}{{ $name }}{{- end -}}
 {{- end -}}
 
+{{/* The ConfigMap with the last outages, which is named after the Lease. */}}
+{{- define "ha-sidecar.historyName" -}}
+{{- include "ha-sidecar.leaseName" (print "ha-sidecar-" (include "ha-sidecar.driverName" .)) }}-history
+{{- end -}}
+
 {{/* The ha-sidecar container. A parent chart includes it in its own controller pod or node
 DaemonSet, passing its own ".". The parent sets deployment.create=false, and points
 driver.socketVolume and driver.socketName at the driver's socket. */}}

@@ -4,6 +4,7 @@
 {{- $driver := include "ha-sidecar.driverName" . | lower }}
 {{- $names := printf `ha-sidecar-journal-%s[-.].+|ha-sidecar-(fences|holds)-%s` (include "ha-sidecar.leaseName" $driver) (regexQuoteMeta $driver) }}
 {{- if include "ha-sidecar.cluster" . }}{{ $names = "ha-sidecar-(fences|holds)-cluster|ha-sidecar-keep-off|ha-sidecar-power-(stopped|proofs|offs)" }}{{ end }}
+{{- if $mover }}{{ $names = print $names "|" (include "ha-sidecar.historyName" .) }}{{ end }}
 # RBAC can limit neither create to a name nor update to a prefix. This policy does.
 {{ include "ha-sidecar.policyHead" (dict "root" . "part" "configmaps" "account" (include "ha-sidecar.serviceAccountName" .)) }}
   matchConstraints:

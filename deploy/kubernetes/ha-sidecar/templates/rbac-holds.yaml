@@ -1,5 +1,5 @@
 {{- if and .Values.rbac.create (include "ha-sidecar.runsMover" .) }}
-# The ConfigMap in which holds outlive their Nodes. Observe mode only removes those that have ended.
+# The ConfigMaps with the last outages, and in which holds outlive their Nodes. Observe mode only removes holds that have ended.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -12,6 +12,10 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [create]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ include "ha-sidecar.historyName" . }}]
+    verbs: [get, update]
   {{- end }}
   - apiGroups: [""]
     resources: [configmaps]

@@ -43,10 +43,10 @@ rules:
   - apiGroups: [""]
     resources: [pods/portforward]
     verbs: [create, get]
-  # What a fence test has left behind.
+  # What a fence test has left behind, and the last outages.
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [ha-sidecar-fence-test]
+    resourceNames: [ha-sidecar-fence-test, {{ include "ha-sidecar.historyName" . }}]
     verbs: [get]
   # Why the node monitor does not run.
   - apiGroups: [apps]

@@ -31,15 +31,8 @@ const (
 	recreatedWithin = 30 * time.Second
 )
 
-// recordOf returns the record of a volume's last move, which is kept in an annotation of the PersistentVolume.
-func recordOf(pv *v1.PersistentVolume) (m status.PastMove, ok bool) {
-	value := pv.Annotations[status.AnnotationLastMove]
-	ok = value != "" && json.Unmarshal([]byte(value), &m) == nil
-	return m, ok && m.From != ""
-}
-
 func indexRecord(pv *v1.PersistentVolume) []string {
-	m, ok := recordOf(pv)
+	m, ok := move.LastMoveOf(pv)
 	switch {
 	case !ok:
 		return nil
@@ -57,7 +50,7 @@ func (t *Tracker) MovedLastHour() (n int) {
 	now := t.cfg.Clock.Now()
 	since := now.Add(-time.Hour)
 	for _, pv := range slices.Concat(t.recorded(hourOf(since)), t.recorded(hourOf(now))) {
-		if m, _ := recordOf(pv); m.Ended.After(since) && t.isOurs(pv) {
+		if m, _ := move.LastMoveOf(pv); m.Ended.After(since) && t.isOurs(pv) {
 			n++
 		}
 	}
@@ -69,7 +62,7 @@ func (t *Tracker) MovedLastHour() (n int) {
 func (t *Tracker) openRecords() map[*v1.PersistentVolume]status.PastMove {
 	open := map[*v1.PersistentVolume]status.PastMove{}
 	for _, pv := range t.recorded(openRecord) {
-		m, _ := recordOf(pv)
+		m, _ := move.LastMoveOf(pv)
 		abandoned := m.Failed.IsZero() && t.cfg.Clock.Since(m.Ended) > successorWithin
 		if !abandoned && t.keepsRecordOf(pv) {
 			open[pv] = m
@@ -82,7 +75,7 @@ func (t *Tracker) openRecords() map[*v1.PersistentVolume]status.PastMove {
 // the pod's creation.
 func (t *Tracker) hasRecovered(pod *v1.Pod, since time.Time) bool {
 	return slices.ContainsFunc(t.reader.VolumesOf(pod), func(pv *v1.PersistentVolume) bool {
-		m, _ := recordOf(pv)
+		m, _ := move.LastMoveOf(pv)
 		return m.Recovered.After(since) && m.Recovered.After(pod.CreationTimestamp.Time)
 	})
 }
@@ -166,7 +159,7 @@ func (t *Tracker) recordInterruptedMoves(ctx context.Context) (err error) {
 		for _, pod := range t.cfg.Failover.PodsUsing(v.Key.Handle) {
 			isSuccessor := pod.Spec.NodeName != m.From && !pod.CreationTimestamp.Time.Before(m.Began) && podstate.WasNeverReady(pod)
 			for _, pv := range t.ourVolumesOf(pod) {
-				if last, _ := recordOf(pv); isSuccessor && last.Ended.Before(m.Began) {
+				if last, _ := move.LastMoveOf(pv); isSuccessor && last.Ended.Before(m.Began) {
 					err = errors.Join(err, t.writeRecord(ctx, pv, m))
 				}
 			}
@@ -218,6 +211,7 @@ func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m
 
 	for _, pod := range successors {
 		m.Recreated = move.Latest(m.Recreated, pod.CreationTimestamp.UTC())
+		m.To = cmp.Or(pod.Spec.NodeName, m.To) // It may have had no node at the end of the move.
 	}
 	if at := t.attaches.timeOf(pv.Name); at.After(m.Began) {
 		m.Attached = at.UTC()

@@ -1,7 +1,8 @@
-package survey
+package move
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -27,6 +28,12 @@ func TestPodWithTwoVolumesHasOnePastMove(t *testing.T) {
 		"another pod":        {record("a", "n1", 10, 20, "db"), record("b", "n1", 10, 20, "web"), []string{"[a] 10 21", "[b] 10 21"}},
 		"another node":       {record("a", "n1", 10, 20), record("b", "n2", 10, 20), []string{"[a] 10 21", "[b] 10 21"}},
 	} {
-		t.Run(name, func(t *testing.T) { want(t, JoinPastMoves([]status.PastMove{c.first, c.second}), describe, c.want...) })
+		var got []string
+		for _, m := range JoinPastMoves([]status.PastMove{c.first, c.second}) {
+			got = append(got, describe(m))
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
 	}
 }
