@@ -31,7 +31,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 )
 

@@ -5,27 +5,22 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// provisionGrace lets a volume that is being created appear, which a class with Retain would otherwise keep.
-const provisionGrace = 30 * time.Second
-
 var (
-	errExists = errors.New("it still exists")
 	// errNodeGone does not end the fence, because the machine may still run.
 	errNodeGone = errors.New("the Node is deleted, so if it will not return, make sure that its machine is off, " +
 		"and remove the test's objects yourself (docs/setup/fence-test.md#after-an-interrupted-test)")
@@ -69,18 +64,10 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// gone turns the error of a request for an object into that of a wait for its end.
-func gone(err error) error {
-	if err == nil {
-		return errExists
-	}
-	return ignoreNotFound(err)
-}
-
 func (t *test) removePod(ctx context.Context, role testpod.Role) error {
 	name := t.record.podName(role)
 	return t.Await(ctx, "pod "+name+" to be deleted", func() error {
-		return gone(t.client.CoreV1().Pods(t.record.Namespace).Delete(ctx, name, metav1.DeleteOptions{}))
+		return scratch.Gone(t.client.CoreV1().Pods(t.record.Namespace).Delete(ctx, name, metav1.DeleteOptions{}))
 	})
 }
 
@@ -123,40 +110,7 @@ func (t *test) mayHaveStuckMount(node *v1.Node) bool {
 	return t.record.Stuck && !hasRebooted && !t.unmounted
 }
 
-// removeVolume deletes the scratch claim, and waits until the driver has deleted its volume.
-func (t *test) removeVolume(ctx context.Context) error {
-	claims := t.client.CoreV1().PersistentVolumeClaims(t.record.Namespace)
-	volumes := t.client.CoreV1().PersistentVolumes()
-
-	err := wait.PollUntilContextTimeout(ctx, statuscmd.PollInterval, min(provisionGrace, t.Timeout), true, func(ctx context.Context) (bool, error) {
-		claim, err := claims.Get(ctx, t.record.Claim, metav1.GetOptions{})
-		return err != nil || claim.Spec.VolumeName != "", nil //nolint:nilerr // there is nothing to wait for
-	})
-	if err != nil {
-		t.Step("Claim %s has got no volume; if one appears and the class retains it, delete it yourself", t.record.Claim)
-	}
-
-	// A class with Retain would keep the scratch volume.
-	pv, err := t.findVolume(ctx)
-	if err != nil {
-		return err
-	}
-	if pv != nil && pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
-		patch := fmt.Appendf(nil, `{"metadata":{"uid":%q},"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`, pv.UID)
-		if _, err := volumes.Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
-			return fmt.Errorf("setting the reclaim policy of PersistentVolume %s: %w", pv.Name, err)
-		}
-	}
-
-	err = t.Await(ctx, "claim "+t.record.Claim+" to be deleted", func() error { return gone(claims.Delete(ctx, t.record.Claim, metav1.DeleteOptions{})) })
-	if err != nil || pv == nil {
-		return err
-	}
-	return t.Await(ctx, "the driver to delete PersistentVolume "+pv.Name, func() error {
-		_, err := volumes.Get(ctx, pv.Name, metav1.GetOptions{})
-		return gone(err)
-	})
-}
+func (t *test) removeVolume(ctx context.Context) error { return t.claim().Remove(ctx, t.Progress) }
 
 func (t *test) removeRecord(ctx context.Context) error {
 	return t.Await(ctx, "ConfigMap "+recordName+" to be deleted", func() error {

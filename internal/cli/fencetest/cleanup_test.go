@@ -7,8 +7,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	volumehelpers "k8s.io/component-helpers/storage/volume"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/leftovers"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch/testpod"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 

@@ -5,7 +5,7 @@
 //	sorts.go    plays a round for each sort of volume that the class has
 //	node.go     keeps other volumes off the node, and checks that it is drained for a network fence
 //	record.go   stores what a run creates, and cleanup.go removes that
-//	scratch.go  has the claim and the pods; package testpod runs in them, and session.go asks the writer
+//	scratch.go  has the claim and the pods, which package scratch builds; session.go asks the writer
 //	steps.go    gathers the evidence, with the fence of detach.go or network.go
 //	verdict.go  judges it, and conclude.go stores and prints the result
 //	declare.go  declares a fence that has passed
@@ -14,30 +14,21 @@ package fencetest
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/drain"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/wordwrap"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
-)
-
-// Exit codes.
-const (
-	exitError        = 1
-	exitUsage        = 2
-	exitFailed       = 3
-	exitInconclusive = 4
 )
 
 // minTimeout has room for the writes behind the fence.
@@ -65,10 +56,9 @@ Exit codes:
 
 type options struct {
 	statuscmd.Progress
-	node, image     string
+	scratch.Options
+	node            string
 	kind            classfence.Kind
-	size            resource.QuantityValue
-	user            int64
 	onlyCleanup     bool
 	unmounted       bool
 	disableEviction bool
@@ -103,7 +93,7 @@ type test struct {
 func NewCommand() *cobra.Command {
 	fence := &cobra.Command{Use: "fence", Short: "Test the fences of the StorageClasses", RunE: func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
-			return statuscmd.WithCode(exitUsage, fmt.Errorf("unknown command %q", args[0]))
+			return statuscmd.WithCode(scratch.ExitUsage, fmt.Errorf("unknown command %q", args[0]))
 		}
 		return cmd.Help()
 	}}
@@ -118,16 +108,14 @@ func newTestCommand() *cobra.Command {
 			"  fence test fast --node=worker-3  one class, on a node of your choice\n" +
 			"  fence test --cleanup             after a test was killed",
 	}
-	r := &run{options: options{size: resource.QuantityValue{Quantity: resource.MustParse("1Gi")}}, connection: statuscmd.NewConnection(cmd), confirm: statuscmd.AddYes(cmd)}
+	r := &run{connection: statuscmd.NewConnection(cmd), confirm: statuscmd.AddYes(cmd)}
 
 	fs := cmd.Flags()
 	fs.Lookup("namespace").Usage = "namespace of the scratch claim and its pods; empty: ha-sidecar's"
 	fence := fs.String("fence", "", "detach or network; empty: what the class declares, or else what its driver may have")
 	fs.StringVar(&r.node, "node", "", "node of the writer; empty: the one with the fewest stateful pods")
 	fs.BoolVar(&r.disableEviction, "disable-eviction", false, "for the network fence, drain the node in spite of disruption budgets")
-	fs.StringVar(&r.image, "image", "", "ha-sidecar's image, for the pods; empty: that of the leader")
-	fs.Var(&r.size, "size", "size of the scratch claim")
-	fs.Int64Var(&r.user, "run-as-user", imageUser, "user and fsGroup of the pods")
+	r.AddFlags(fs)
 	fs.DurationVar(&r.Timeout, "timeout", 5*time.Minute, "limit for each step")
 	fs.BoolVar(&r.onlyCleanup, "cleanup", false, "only remove what an earlier fence test or power test has left")
 	fs.BoolVar(&r.unmounted, "unmounted", false, "with --cleanup: you have checked that a stuck mount is gone, without a reboot")
@@ -136,7 +124,7 @@ func newTestCommand() *cobra.Command {
 		cmd.SetErr(wordwrap.ForTerminal(cmd.ErrOrStderr()))
 		class, err := r.parse(args, *fence)
 		if err != nil {
-			return statuscmd.WithCode(exitUsage, err)
+			return statuscmd.WithCode(scratch.ExitUsage, err)
 		}
 
 		ctx, stop := drain.UntilSignal(cmd.Context())
@@ -154,13 +142,6 @@ func newTestCommand() *cobra.Command {
 	return cmd
 }
 
-// kindPrefix is what kubectl puts before the name of a class or a node.
-var kindPrefix = regexp.MustCompile(`^(sc|storageclass(es)?(\.storage\.k8s\.io)?|no|nodes?)/`)
-
-func objectName(arg string) string {
-	return kindPrefix.ReplaceAllString(strings.ToLower(strings.TrimSpace(arg)), "")
-}
-
 func (o *options) parse(args []string, fence string) (class string, err error) {
 	if fence != "" {
 		o.kind, err = classfence.Parse(fence)
@@ -169,8 +150,8 @@ func (o *options) parse(args []string, fence string) (class string, err error) {
 		}
 	}
 
-	class = objectName(strings.Join(args, ""))
-	o.node = objectName(o.node)
+	class = scratch.ObjectName(strings.Join(args, ""))
+	o.node = scratch.ObjectName(o.node)
 	switch {
 	case len(args) > 1, len(args) == 1 && class == "":
 		return "", errors.New("name one StorageClass, or none to test all that need it")
@@ -180,10 +161,6 @@ func (o *options) parse(args []string, fence string) (class string, err error) {
 		return "", errors.New("--unmounted needs --cleanup")
 	case o.Timeout < minTimeout:
 		return "", fmt.Errorf("--timeout=%v: give at least %v", o.Timeout, minTimeout)
-	case o.size.Sign() <= 0:
-		return "", errors.New("--size must be positive")
-	case o.user < 0:
-		return "", errors.New("--run-as-user must not be negative")
 	}
-	return class, nil
+	return class, o.Validate()
 }

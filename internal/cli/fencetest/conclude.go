@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
@@ -32,7 +33,7 @@ func (t *test) conclude(ctx context.Context, stopped error) (int, error) {
 	switch {
 	case outcome == classfence.Failed:
 		t.printFailure(reason)
-		return exitFailed, err
+		return scratch.ExitFailed, err
 	case outcome == classfence.Passed:
 		t.printPass(reason)
 	case errors.Is(stopped, statuscmd.ErrInterrupted):
@@ -43,10 +44,10 @@ func (t *test) conclude(ctx context.Context, stopped error) (int, error) {
 			t.Say("Cause: %v", stopped)
 		}
 		t.Say("No result was stored.")
-		return exitInconclusive, err
+		return scratch.ExitInconclusive, err
 	}
 	if err != nil {
-		return exitError, err
+		return scratch.ExitError, err
 	}
 	return 0, nil
 }

@@ -3,7 +3,8 @@
 package fencetest
 
 import (
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
@@ -14,7 +15,7 @@ type Report = testpod.Report
 
 // A pass needs this many writes before and behind the fence.
 const (
-	WritesBefore = writesBefore
+	WritesBefore = scratch.WritesToWork
 	WritesAfter  = writesAfter
 )
 

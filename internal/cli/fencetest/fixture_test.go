@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	dynamicfake "k8s.io/client-go/dynamic/fake"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/addonsfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
@@ -44,7 +45,7 @@ func inWorld(t *testing.T, run func(*testing.T, *world)) {
 			}})
 		}
 		w.test = &test{
-			options: options{node: "n1", image: "ours", kind: classfence.Detach, Progress: statuscmd.Progress{Out: io.Discard, Timeout: time.Minute}}, client: w.api,
+			options: options{node: "n1", Options: scratch.Options{Image: "ours"}, kind: classfence.Detach, Progress: statuscmd.Progress{Out: io.Discard, Timeout: time.Minute}}, client: w.api,
 			class: &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "fast"}, Provisioner: "csi.example.com"},
 			dynamic: dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), map[schema.GroupVersionResource]string{
 				addonsfence.Fences: "NetworkFenceList", addonsfence.Classes: "NetworkFenceClassList",

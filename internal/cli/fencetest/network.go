@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/addonsfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceaddress"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -113,7 +114,7 @@ func (t *test) liftNetworkFence(ctx context.Context) error {
 	// A real failover may have fenced the node meanwhile, and lifting this fence could end that one too.
 	driver := addonsfence.New(t.dynamic, fenceOwner)
 	fence := *t.record.Network
-	if err := cmp.Or(checkNotFenced(node), driver.CheckSoleOwner(ctx, fence)); err != nil {
+	if err := cmp.Or(scratch.CheckNotFenced(node), driver.CheckSoleOwner(ctx, fence)); err != nil {
 		return err
 	}
 

@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/addonsfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"

@@ -15,9 +15,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
@@ -44,7 +44,7 @@ func (t *test) checkDrained(ctx context.Context, node *v1.Node) error {
 			return refuse("it uses volume " + string(name))
 		}
 	}
-	return checkNotFenced(node)
+	return scratch.CheckNotFenced(node)
 }
 
 // mayHarm is false only for the pods that a drain leaves, if the fence takes no volume of theirs.
@@ -58,24 +58,14 @@ func mayHarm(pod *v1.Pod) bool {
 	return len(kube.ClaimNames(pod)) > 0 || slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.CSI != nil || v.RBD != nil || v.CephFS != nil })
 }
 
-// checkNotFenced fails if lifting the test's fence could lift one of a real failover.
-func checkNotFenced(node *v1.Node) error {
-	for key := range node.Annotations {
-		if hold.IsKey(key) || strings.HasPrefix(key, hold.CutOffKey("")) {
-			return fmt.Errorf("ha-sidecar has fenced or holds node %s (annotation %s); wait until that has ended", node.Name, key)
-		}
-	}
-	return nil
-}
-
 // closeNode returns once no other volume of the driver can arrive on the writer's node. It could get the scratch
 // volume's LUN, and the writer would write into it. A taint stops neither a DaemonSet nor a pod with a nodeName.
-func (t *test) closeNode(ctx context.Context, scratch *storagev1.VolumeAttachment) error {
+func (t *test) closeNode(ctx context.Context, own *storagev1.VolumeAttachment) error {
 	t.record.Closed = true
 	if err := t.storeRecord(ctx); err != nil {
 		return err
 	}
-	if err := t.createPolicy(ctx, scratch.Spec.Attacher); err != nil {
+	if err := t.createPolicy(ctx, own.Spec.Attacher); err != nil {
 		return fmt.Errorf("creating the admission policy that keeps other volumes off the node: %w; if an earlier test has left it, see docs/setup/fence-test.md#after-an-interrupted-test", err)
 	}
 	if err := t.setTaint(ctx, true); err != nil {
@@ -84,7 +74,7 @@ func (t *test) closeNode(ctx context.Context, scratch *storagev1.VolumeAttachmen
 
 	// An admission policy takes effect after a delay. A dry run that this policy denies shows that it has.
 	attachments := t.client.StorageV1().VolumeAttachments()
-	probe := &storagev1.VolumeAttachment{ObjectMeta: metav1.ObjectMeta{Name: t.record.Claim}, Spec: scratch.Spec}
+	probe := &storagev1.VolumeAttachment{ObjectMeta: metav1.ObjectMeta{Name: t.record.Claim}, Spec: own.Spec}
 	return t.Await(ctx, "node "+t.record.Node+" to get no other volumes", func() error {
 		_, err := attachments.Create(ctx, probe, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		if err == nil || !strings.Contains(err.Error(), t.record.denialMarker()) {
@@ -97,7 +87,7 @@ func (t *test) closeNode(ctx context.Context, scratch *storagev1.VolumeAttachmen
 			return err
 		}
 		for _, va := range all.Items {
-			if va.Spec.NodeName == t.record.Node && va.Spec.Attacher == scratch.Spec.Attacher && !va.Status.Attached {
+			if va.Spec.NodeName == t.record.Node && va.Spec.Attacher == own.Spec.Attacher && !va.Status.Attached {
 				return fmt.Errorf("VolumeAttachment %s may still be attached there", va.Name)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceaddress"
@@ -18,17 +19,16 @@ import (
 
 // prepare refuses a test that cannot run, before anything is changed.
 func (t *test) prepare(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{t.chooseKind, t.checkAddons, t.followFailure, t.checkNoFreeVolume} {
+	for _, step := range []func(context.Context) error{t.chooseKind, t.checkAddons, t.followFailure} {
 		if err := step(ctx); err != nil {
 			return err
 		}
 	}
 
-	t.image = cmp.Or(t.image, t.installed.Container.Image)
-	if t.image == "" {
-		return fmt.Errorf("no leading pod of ha-sidecar was found in namespace %s; try again in a few seconds, or name its image with --image", t.installed.Namespace)
+	if err := scratch.CheckNoFreeVolume(ctx, t.client, t.class.Name, t.Size.Quantity); err != nil {
+		return err
 	}
-	return nil
+	return t.UseImageOf(t.installed)
 }
 
 // installedFlag returns the items of a list among the leader's flags.

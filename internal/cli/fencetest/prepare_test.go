@@ -8,6 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
@@ -19,7 +20,7 @@ func TestWrongCommandLinesExitWith2(t *testing.T) {
 		cmd.SetOut(&out)
 		cmd.SetErr(&out)
 		cmd.SetArgs(append(strings.Fields(line), "--kubeconfig="+t.TempDir()+"/missing"))
-		if code := statuscmd.Exit(cmd.ExecuteContextC(t.Context())); code != exitUsage {
+		if code := statuscmd.Exit(cmd.ExecuteContextC(t.Context())); code != scratch.ExitUsage {
 			t.Errorf("%s: %d, %s", line, code, &out)
 		}
 	}
@@ -33,7 +34,7 @@ func TestUnsafeOrPointlessTestIsRefused(t *testing.T) {
 		"not known to have a fence": func(w *world) { w.kind, w.class.Provisioner = "", "nfs.csi.k8s.io" },
 		`"detatch"`:                 func(w *world) { w.kind, w.class.Annotations = "", map[string]string{classfence.Annotation: "detatch"} },
 		"driver.longhorn.io":        func(w *world) { w.class.Provisioner = "driver.longhorn.io" },
-		"--image":                   func(w *world) { w.image = "" },
+		"--image":                   func(w *world) { w.Image = "" },
 		"PersistentVolume precious": func(w *world) {
 			w.api.Add(&v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "precious"}, Spec: v1.PersistentVolumeSpec{StorageClassName: "fast"}})
 		},
@@ -53,7 +54,7 @@ func TestOnlyAPassOnItsNodeReplacesAFailure(t *testing.T) {
 			seen    evidence
 			code    int
 			refusal string
-		}{{failing, exitFailed, "--node=n1"}, {evidence{}, exitInconclusive, "--node=n1"}, {passing(), 0, ""}} {
+		}{{failing, scratch.ExitFailed, "--node=n1"}, {evidence{}, scratch.ExitInconclusive, "--node=n1"}, {passing(), 0, ""}} {
 			wantError(t, w.createRecord(t.Context(), namespace), "")
 			w.seen, w.record.Node, w.node = step.seen, "n1", "n2"
 			if code, err := w.conclude(t.Context(), nil); code != step.code || err != nil {

@@ -16,9 +16,9 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/drain"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/leftovers"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -41,11 +41,11 @@ type run struct {
 func (r *run) start(ctx context.Context, class string) (int, error) {
 	client, config, err := r.connection.Open(ctx)
 	if err != nil {
-		return exitError, err
+		return scratch.ExitError, err
 	}
 	r.client = client
 	if r.dynamic, err = dynamic.NewForConfig(config); err != nil {
-		return exitError, fmt.Errorf("creating a client from the kubeconfig: %w", err)
+		return scratch.ExitError, fmt.Errorf("creating a client from the kubeconfig: %w", err)
 	}
 	r.next = status.Next{Why: "See what is left to do.", Command: statuscmd.AskAgain}
 
@@ -56,7 +56,7 @@ func (r *run) start(ctx context.Context, class string) (int, error) {
 	classes := []string{class}
 	if class == "" {
 		if classes, err = r.findClasses(ctx); err != nil {
-			return exitError, err
+			return scratch.ExitError, err
 		}
 	}
 	if len(classes) == 0 {
@@ -67,16 +67,16 @@ func (r *run) start(ctx context.Context, class string) (int, error) {
 	// A class that cannot be tested does not keep the others from it.
 	tests, refusal := r.prepareAll(ctx, classes)
 	if len(tests) == 0 {
-		return exitError, refusal
+		return scratch.ExitError, refusal
 	}
 	if err := r.drainer().UncordonAbandoned(ctx); err != nil {
-		return exitError, err
+		return scratch.ExitError, err
 	}
 
 	code, err := r.testOnOneNode(ctx, tests)
 	err = errors.Join(refusal, err)
 	if err != nil {
-		return cmp.Or(code, exitError), err
+		return cmp.Or(code, scratch.ExitError), err
 	}
 	return code, nil
 }
@@ -92,7 +92,7 @@ func (r *run) cleanUp(ctx context.Context, class string) (int, error) {
 		err = errors.Join(err, r.drainer().UncordonAbandoned(ctx))
 	}
 	if err != nil {
-		return exitError, err
+		return scratch.ExitError, err
 	}
 
 	r.Say("No node is cordoned for a test, and nothing is left of one in namespace %s.", t.installed.Namespace)
@@ -136,7 +136,7 @@ func (r *run) newTest(ctx context.Context, class string) (t *test, err error) {
 		if strings.Contains(driver, "/") {
 			return nil, fmt.Errorf("provisioner %s is not a CSI driver, and so has no fence", driver)
 		}
-		sidecarLease = leader.SanitizeName(coverage.LeasePrefix + strings.ToLower(driver))
+		sidecarLease = statuscmd.SidecarLease(driver)
 	}
 
 	if t.installed, err = r.connection.Find(ctx, sidecarLease); err != nil {
@@ -167,15 +167,15 @@ func (r *run) prepareAll(ctx context.Context, classes []string) (tests []*test, 
 func (r *run) testOnOneNode(ctx context.Context, tests []*test) (code int, _ error) {
 	node, err := r.chooseNode(ctx, tests)
 	if err != nil {
-		return exitError, err
+		return scratch.ExitError, err
 	}
 
 	tests, refusal := keepPassing(tests, func(t *test) error { return t.rehearseNetworkFence(ctx, node) })
 	if len(tests) == 0 {
-		return exitError, refusal
+		return scratch.ExitError, refusal
 	}
 	if err := r.ask(ctx, tests, node); err != nil {
-		return exitError, errors.Join(refusal, err)
+		return scratch.ExitError, errors.Join(refusal, err)
 	}
 	tests, denial := keepPassing(tests, func(t *test) error { return t.probeAlone(ctx) })
 
@@ -221,7 +221,7 @@ func keepPassing(tests []*test, check func(*test) error) (kept []*test, refusal 
 
 // graver keeps the first code that is no pass, unless the later one is a failure.
 func graver(code, later int) int {
-	if code == 0 || later == exitFailed {
+	if code == 0 || later == scratch.ExitFailed {
 		return later
 	}
 	return code
@@ -266,10 +266,10 @@ func (t *test) play(ctx context.Context, name, namespace string) (int, error) {
 		if t.needsDrain() {
 			return t.checkDrained(ctx, node)
 		}
-		return checkNotFenced(node)
+		return scratch.CheckNotFenced(node)
 	})
 	if err != nil {
-		return exitError, err
+		return scratch.ExitError, err
 	}
 
 	return t.testSorts(ctx, func(s shape) (int, error) { return t.playRound(ctx, namespace, node, s) })
@@ -281,7 +281,7 @@ func (t *test) playRound(ctx context.Context, namespace string, node *v1.Node, s
 	t.seen = evidence{}
 	err := t.createRecord(context.WithoutCancel(ctx), namespace)
 	if err != nil {
-		return exitError, err
+		return scratch.ExitError, err
 	}
 	stopHeartbeat := t.startHeartbeat(ctx)
 	defer stopHeartbeat()

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	clienttesting "k8s.io/client-go/testing"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
@@ -190,7 +191,7 @@ func TestDetachIsTestedWithoutADrain(t *testing.T) {
 		r.confirm = func(context.Context) error { return nil }
 
 		// The writer never starts here.
-		if code, err := r.testOnOneNode(t.Context(), []*test{w.test}); code != exitInconclusive || err != nil {
+		if code, err := r.testOnOneNode(t.Context(), []*test{w.test}); code != scratch.ExitInconclusive || err != nil {
 			t.Errorf("the exit code is %d: %v", code, err)
 		}
 		if w.api.Served("patch", "nodes") > 0 || len(fakeapi.List[v1.Pod](w.api)) != 2 {

@@ -9,7 +9,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch/testpod"
 )
 
 const answerTimeout = 30 * time.Second

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
@@ -68,7 +69,7 @@ func (t *test) findSamples(ctx context.Context) ([]sample, error) {
 func (t *test) testSorts(ctx context.Context, round func(shape) (int, error)) (code int, err error) {
 	samples, err := t.findSamples(ctx)
 	if err != nil {
-		return exitError, err
+		return scratch.ExitError, err
 	}
 	if len(samples) == 0 {
 		return round(shape{}) // the class has no volumes to imitate
@@ -99,7 +100,7 @@ func (t *test) testSorts(ctx context.Context, round func(shape) (int, error)) (c
 	for _, s := range slices.DeleteFunc(samples, isTested) {
 		if s.lacksPass && len(tested) > 0 {
 			t.Say("NOT TESTED: the class also has %s. Repeat the test: the driver chooses a volume's backend, and each result is kept. If the class no longer makes such volumes, use the power fence for them.", s.sort)
-			code = cmp.Or(code, exitInconclusive)
+			code = cmp.Or(code, scratch.ExitInconclusive)
 		}
 	}
 	return code, err

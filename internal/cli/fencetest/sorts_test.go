@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
@@ -21,7 +22,7 @@ func TestEachSortOfTheClassIsTried(t *testing.T) {
 		"all alike":       {"a", shape{block: true}, []shape{{}}, 0},
 		"a share":         {"a", shape{shared: true}, []shape{{}, {shared: true}}, 0},
 		"a shared device": {"a", shape{shared: true, block: true}, []shape{{}, {shared: true, block: true}}, 0},
-		"another backend": {"b", shape{}, []shape{{}}, exitInconclusive},
+		"another backend": {"b", shape{}, []shape{{}}, scratch.ExitInconclusive},
 	} {
 		inWorld(t, func(t *testing.T, w *world) {
 			provision := func(name, backend string, s shape) *v1.PersistentVolume {

@@ -11,7 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -28,7 +29,7 @@ const (
 // gather starts a writer on node, fences it, and reads the volume from another node. It records what it observes in
 // t.seen, so that a test that ends early can still be judged.
 func (t *test) gather(ctx context.Context, node *v1.Node) error {
-	t.Step("Creating claim %s/%s, and a writer from image %s", t.record.Namespace, t.record.Claim, t.image)
+	t.Step("Creating claim %s/%s, and a writer from image %s", t.record.Namespace, t.record.Claim, t.Image)
 	if _, err := t.client.CoreV1().PersistentVolumeClaims(t.record.Namespace).Create(ctx, t.newClaim(), metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("creating the scratch claim: %w", err)
 	}
@@ -38,7 +39,7 @@ func (t *test) gather(ctx context.Context, node *v1.Node) error {
 	}
 	t.record.Node = pod.Spec.NodeName
 
-	pv, err := t.findVolume(ctx)
+	pv, err := t.claim().FindVolume(ctx)
 	if err != nil {
 		return err
 	}
@@ -49,7 +50,7 @@ func (t *test) gather(ctx context.Context, node *v1.Node) error {
 	t.Step("The volume stands for the %s of this class", t.seen.sort)
 
 	writer := newSession(ctx, func(ctx context.Context, in io.Reader, out io.Writer) error {
-		return t.connection.Exec(ctx, pod, containerName, command, in, out)
+		return t.connection.Exec(ctx, pod, scratch.Container, command, in, out)
 	})
 	err = t.fenceWriter(ctx, writer, pv)
 	writer.close(nil)
@@ -66,11 +67,11 @@ func (t *test) gather(ctx context.Context, node *v1.Node) error {
 
 // fenceWriter sets the fence under a writer that works, and watches the writes that follow.
 func (t *test) fenceWriter(ctx context.Context, writer *session, pv *v1.PersistentVolume) error {
-	if err := t.awaitWrite(ctx, writer, writesBefore); err != nil {
+	if err := t.awaitWrite(ctx, writer, scratch.WritesToWork); err != nil {
 		return err
 	}
 	t.seen.before = t.seen.last
-	if !works(t.seen.before) {
+	if !scratch.Works(t.seen.before) {
 		return fmt.Errorf("a write failed before the fence: %s", t.seen.before.Error)
 	}
 

@@ -3,19 +3,15 @@ package fencetest
 import (
 	"fmt"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
-const (
-	// writesBefore must succeed before the fence is set.
-	writesBefore = 10
-	// writesAfter must begin after the acknowledgement, and be refused.
-	writesAfter = 50
-)
-
-// works reports whether a writer has shown that it could write.
-func works(r testpod.Report) bool { return r.Succeeded >= writesBefore && r.Failed == 0 }
+// writesAfter must begin after the acknowledgement, and be refused.
+const writesAfter = 50
 
 // evidence is what a test has seen. It has numbers of writes, and no times.
 type evidence struct {
@@ -38,18 +34,19 @@ func judge(e evidence) (classfence.Outcome, string) {
 		return classfence.Unproven, "no fence was acknowledged while the writer ran"
 	}
 	boundary := e.atAck.Begun
+	writes := scratch.Writes{Allowed: boundary, Synced: e.last.Succeeded, Found: ptr.Deref(e.arrived, 0)}
 	switch {
-	case e.arrived != nil && *e.arrived > boundary:
+	case writes.HasLate():
 		return classfence.Failed, fmt.Sprintf("write %d began after the fence was acknowledged, and reached the volume", *e.arrived)
 	case e.last.Succeeded > boundary:
 		return classfence.Failed, fmt.Sprintf("write %d began after the fence was acknowledged, and succeeded", e.last.Succeeded)
-	case !works(e.before):
+	case !scratch.Works(e.before):
 		return classfence.Unproven, "the writer did not work before the fence"
 	case e.last.Failed < boundary+writesAfter && !e.hangs:
 		return classfence.Unproven, "the writer was lost before it had tried enough writes behind the fence"
 	case e.arrived == nil:
 		return classfence.Unproven, "no write succeeded behind the fence, but no other node has read the volume"
-	case *e.arrived < e.last.Succeeded:
+	case writes.HasLost():
 		return classfence.Unproven, fmt.Sprintf("write %d was synced, but the other node reads write %d, so the storage has lost data or shows an old copy", e.last.Succeeded, *e.arrived)
 	case e.last.Begun == boundary && *e.arrived > e.last.Succeeded:
 		return classfence.Unproven, "the write that hung has reached the volume, and no later one began"

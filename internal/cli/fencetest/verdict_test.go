@@ -8,7 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest/testpod"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch/testpod"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
@@ -57,11 +58,11 @@ func TestReaderFindsWhatTheWriterHasSynced(t *testing.T) {
 			return testpod.ServeWrites(ctx, path, in, out)
 		}
 		writer := newSession(t.Context(), serve)
-		wantError(t, w.awaitWrite(t.Context(), writer, writesBefore), "")
+		wantError(t, w.awaitWrite(t.Context(), writer, scratch.WritesToWork), "")
 		writer.close(nil)
 		var out strings.Builder
 		wantError(t, testpod.PrintArrived(path, &out), "")
-		if got, _ := strconv.ParseInt(strings.TrimSpace(out.String()), 10, 64); !works(w.seen.last) || got < w.seen.last.Succeeded {
+		if got, _ := strconv.ParseInt(strings.TrimSpace(out.String()), 10, 64); !scratch.Works(w.seen.last) || got < w.seen.last.Succeeded {
 			t.Errorf("read %d after %+v", got, w.seen.last)
 		}
 		_, err := newSession(t.Context(), serve).ask()

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"os"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // syncData calls fdatasync. On the kernel's CephFS, fsync reports success for the first write that a fence refuses,
@@ -25,3 +27,5 @@ func syncData(file *os.File) error {
 	}
 	return nil
 }
+
+func dropCache(file *os.File) error { return unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED) }

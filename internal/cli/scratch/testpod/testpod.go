@@ -1,4 +1,4 @@
-// Package testpod runs in the pods of fence test. It is apart from that command, so that ha-sidecar's image does not
+// Package testpod runs in the pods of fence test and of drill. It is apart from those commands, so that ha-sidecar's image does not
 // contain the library that drains nodes.
 package testpod
 
@@ -30,6 +30,7 @@ type Role string
 const (
 	Writer Role = "writer"
 	Reader Role = "reader"
+	Drill  Role = "drill"
 )
 
 // Where a pod has its filesystem, and the file or raw device that is written.
@@ -63,6 +64,9 @@ func NewCommand() *cobra.Command {
 		&cobra.Command{Use: "session PID", Args: cobra.ExactArgs(1), RunE: runSession},
 		&cobra.Command{Use: string(Reader), Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
 			return PrintArrived(DataFile, cmd.OutOrStdout())
+		}},
+		&cobra.Command{Use: string(Drill), Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
+			return RunDrill(cmd.Context(), DataFile, cmd.OutOrStdout())
 		}},
 	)
 	return fence
@@ -104,35 +108,48 @@ type writer struct {
 	last Report
 }
 
-// ServeWrites writes until in ends. It answers each line with a report, also while a write hangs.
-func ServeWrites(ctx context.Context, path string, in io.Reader, out io.Writer) error {
+// startWriter creates the file, and writes to it until ctx ends.
+func startWriter(ctx context.Context, path string) (*writer, error) {
 	flags := os.O_WRONLY | os.O_CREATE | os.O_EXCL
 	if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeDevice != 0 {
 		flags = os.O_WRONLY
 	}
 	file, err := os.OpenFile(path, flags, 0o644)
 	if errors.Is(err, os.ErrPermission) {
-		return fmt.Errorf("%w; for a raw device, or if the driver ignores fsGroup, set --run-as-user to the owner of the volume, usually 0", err)
+		return nil, fmt.Errorf("%w; for a raw device, or if the driver ignores fsGroup, set --run-as-user to the owner of the volume, usually 0", err)
 	} else if err != nil {
-		return fmt.Errorf("creating the test's file: %w", err)
+		return nil, fmt.Errorf("creating the test's file: %w", err)
 	}
 	if dir, err := os.Open(filepath.Dir(path)); err == nil {
 		_, _ = dir.Sync(), dir.Close() // not every filesystem can; the reader notices a lost file
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+
 	w := &writer{file: file}
 	go func() {
 		wait.Until(w.beginNext, writeInterval, ctx.Done())
 		_ = file.Close()
 	}()
+	return w, nil
+}
+
+// ServeWrites writes until in ends. It answers each line with a report, also while a write hangs.
+func ServeWrites(ctx context.Context, path string, in io.Reader, out io.Writer) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	w, err := startWriter(ctx, path)
+	if err != nil {
+		return err
+	}
+
 	for lines := bufio.NewScanner(in); lines.Scan(); {
-		if err := json.NewEncoder(out).Encode(w.update(func(*Report) {})); err != nil {
+		if err := json.NewEncoder(out).Encode(w.report()); err != nil {
 			return fmt.Errorf("printing a report: %w", err)
 		}
 	}
 	return nil
 }
+
+func (w *writer) report() Report { return w.update(func(*Report) {}) }
 
 func (w *writer) update(change func(*Report)) Report {
 	w.mu.Lock()
@@ -168,19 +185,33 @@ func (w *writer) writeNext() {
 
 // PrintArrived prints the number of the last write that has reached the volume.
 func PrintArrived(path string, out io.Writer) error {
-	file, err := os.Open(path)
+	number, err := readArrived(path)
 	if err != nil {
-		return fmt.Errorf("opening the test's file: %w", err)
-	}
-	defer func() { _ = file.Close() }()
-	block, err := io.ReadAll(io.LimitReader(file, blockSize))
-	if err != nil {
-		return fmt.Errorf("reading the test's file: %w", err)
-	}
-	number, err := strconv.ParseInt(strings.TrimSpace(string(block)), 10, 64)
-	if err != nil {
-		return fmt.Errorf("the test's file is damaged, and begins with %.20q", block)
+		return err
 	}
 	_, err = fmt.Fprintln(out, number)
 	return err
+}
+
+// readArrived asks the storage, and not this node's cache, which would hide what another node writes.
+func readArrived(path string) (int64, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return 0, fmt.Errorf("opening the test's file: %w", err)
+	}
+	defer func() { _ = file.Close() }()
+
+	if err := dropCache(file); err != nil {
+		return 0, fmt.Errorf("dropping the cached copy of the test's file: %w", err)
+	}
+	block, err := io.ReadAll(io.LimitReader(file, blockSize))
+	if err != nil {
+		return 0, fmt.Errorf("reading the test's file: %w", err)
+	}
+
+	number, err := strconv.ParseInt(strings.TrimSpace(string(block)), 10, 64)
+	if err != nil {
+		return 0, fmt.Errorf("the test's file is damaged, and begins with %.20q", block)
+	}
+	return number, nil
 }

@@ -1,0 +1,77 @@
+package drill
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"k8s.io/utils/ptr"
+)
+
+const (
+	// requestTimeout is short, because a machine that is cut never answers, and never refuses either.
+	requestTimeout = 5 * time.Second
+	// serviceName is in the certificate of each API server, since pods call it by that name.
+	serviceName = "kubernetes.default.svc"
+)
+
+// servers are the cluster's API servers. The one of the user's kubeconfig may be on the machine that she cuts.
+type servers struct {
+	// clients begin with that of the kubeconfig, whose host is ownHost.
+	clients []kubernetes.Interface
+	ownHost string
+	current int
+}
+
+// findServers does without the others if the user may not read their addresses.
+func findServers(ctx context.Context, client kubernetes.Interface, config *rest.Config) *servers {
+	s := &servers{clients: []kubernetes.Interface{client}}
+	if own, _, err := rest.DefaultServerUrlFor(config); err == nil {
+		s.ownHost = own.Hostname()
+	}
+
+	// From the user's network, such an address may be a stranger's. Only a certificate keeps her credentials from it.
+	slice, err := client.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).Get(ctx, "kubernetes", metav1.GetOptions{})
+	if err != nil || len(slice.Ports) == 0 || config.Insecure {
+		return s
+	}
+
+	port := strconv.Itoa(int(ptr.Deref(slice.Ports[0].Port, 0)))
+	for _, endpoint := range slice.Endpoints {
+		other := rest.CopyConfig(config)
+		other.Host = "https://" + net.JoinHostPort(endpoint.Addresses[0], port)
+		other.ServerName = serviceName
+		if client, err := kubernetes.NewForConfig(other); err == nil {
+			s.clients = append(s.clients, client)
+		}
+	}
+	return s
+}
+
+func (s *servers) client() kubernetes.Interface { return s.clients[s.current] }
+
+// isOwnAt reports whether the kubeconfig names the node.
+func (s *servers) isOwnAt(node *v1.Node) bool {
+	return slices.ContainsFunc(node.Status.Addresses, func(a v1.NodeAddress) bool { return strings.EqualFold(a.Address, s.ownHost) })
+}
+
+// try makes a request. If the server does not answer it, the next request goes to the next server.
+func (s *servers) try(ctx context.Context, request func(context.Context, kubernetes.Interface) error) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	err := request(ctx, s.client())
+	if err != nil && !apierrors.IsNotFound(err) && !errors.Is(err, context.Canceled) {
+		s.current = (s.current + 1) % len(s.clients)
+	}
+	return err
+}
