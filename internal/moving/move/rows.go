@@ -64,6 +64,8 @@ const (
 var withoutStorageFence = strings.NewReplacer(
 	declareFence, "this storage has no fence of its own, so set up the power fence with --power-config (cluster.power in the chart)",
 	setFence, "this storage has no fence of its own, so also run ha-sidecar cluster with the power fence",
+	"; or, "+fenceVolume, "",
+	"; "+fenceVolume, "",
 	orDeclareFence, "",
 	orUseFence, "",
 )

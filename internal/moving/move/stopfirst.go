@@ -3,6 +3,8 @@ package move
 import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
 
 // A ReplicaSet creates a successor as soon as its pod is deleted. If the pod writes a ReadWriteOnce share, nothing makes
@@ -28,4 +30,15 @@ func IsStopping(pod *v1.Pod) bool { return pod.DeletionTimestamp != nil || HasSt
 // isReplica reports whether a pod's controller replaces it when it is deleted, and when it has failed.
 func isReplica(pod *v1.Pod) bool {
 	return IsOwnedBy(pod, "ReplicaSet") || IsOwnedBy(pod, "ReplicationController")
+}
+
+// FindUndrainable names the first of a node's pods that a drain would replace while it may still write, or returns "".
+func (r Reader) FindUndrainable(pods []*v1.Pod) (name string) {
+	for _, pod := range pods {
+		mayWrite := !kube.Finished(pod) && !WaitsForMounts(pod) && pod.DeletionTimestamp == nil
+		if mayWrite && r.MustStopFirst(pod) && (name == "" || PodName(pod) < name) {
+			name = PodName(pod)
+		}
+	}
+	return name
 }

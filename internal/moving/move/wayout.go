@@ -34,6 +34,8 @@ type Subject struct {
 	Loss string
 	// Veto describes the first veto of the node's pods, and Precaution is that of the veto. Both may be empty.
 	Veto, Precaution string
+	// Undrainable names a pod of the node whose eviction would start a second writer, or is "".
+	Undrainable string
 	// Sidecar is true if ha-sidecar runs beside a driver.
 	Sidecar bool
 }
@@ -144,6 +146,9 @@ func (f Finding) RemedyFor(s Subject) string {
 	remedy := s.Reword(cmp.Or(f.Remedy, row.Remedy))
 	if f.StopsFirst {
 		remedy = withoutDeletion.Replace(remedy)
+	}
+	if s.Undrainable != "" {
+		remedy = strings.ReplaceAll(remedy, "drain and reboot the node", "reboot the node, but do not drain it, which would start a second writer beside pod "+s.Undrainable)
 	}
 	if f.Pod != "" {
 		remedy = strings.Replace(remedy, "delete the pod", "delete pod "+f.Pod, 1)

@@ -74,6 +74,7 @@ func (t *Tracker) subjectOf(name string, record plan.Node, plane controlplane.Ro
 	// A user follows a remedy as it is written. It must not advise a stop or a reboot that costs etcd its quorum.
 	s.Spared = cmp.Or(plane.WhyNeeded(name), record.Subject.Spared)
 	s.FailedPeer = plane.FailedPeer(name)
+	s.Undrainable = t.reader.FindUndrainable(t.podsOn(name))
 
 	// Only a plan knows whether the machine has answered all along, and so has no writes of its own.
 	if silent && record.Subject.Node == "" {

@@ -2,8 +2,12 @@ package outage
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -111,5 +115,13 @@ func (t *Tracker) addRemedy(out *status.Outage, o *outage, e explanation, subjec
 		out.Remedy, out.Command = why.WayOut(subject, o.pod)
 	}
 
-	out.Remedy = move.NameClasses(cmp.Or(out.Remedy, waitOut), t.ourVolumesOf(o.pod))
+	volumes := t.ourVolumesOf(o.pod)
+	if slices.ContainsFunc(volumes, lacksStorageFence) {
+		out.Remedy = move.WithoutStorageFence(out.Remedy)
+	}
+	out.Remedy = move.NameClasses(cmp.Or(out.Remedy, waitOut), volumes)
+}
+
+func lacksStorageFence(pv *v1.PersistentVolume) bool {
+	return catalog.DriverNamed(move.StorageOf(pv).Driver).Fence == catalog.NoFence
 }

@@ -79,6 +79,8 @@ func explainInlineFailure(o *outage) explanation {
 	case move.LossByDeletion(o.pod) != "":
 		e.why.KeepsPod = true
 		e.why.Remedy = checkServer + "; only a new pod mounts the volume again, but " + move.LossByDeletion(o.pod)
+	case owner == "ReplicaSet":
+		e.why.Remedy = move.InlineVolumeFails.Row().Remedy + "; delete the stopped pod only once it has Failed"
 	}
 	return e
 }

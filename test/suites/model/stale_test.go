@@ -313,3 +313,27 @@ func TestPodWhoseLocalVolumeDoesNotMountPages(t *testing.T) {
 		}
 	})
 }
+
+func TestNoRemedyDrainsTheNodeOfAPodThatHangsOnAReadWriteOnceShare(t *testing.T) {
+	play(t, onNAS(3, func(w *world) {
+		w.addFileUser("notes", "n0")
+		w.addWorkload("files-1", "n0", filesDriver)
+	}), func(w *world) {
+		w.spreadRenewals()
+		w.do(func() {
+			w.machine("n0").losePaths()
+			w.machine("n0").ioHangs = true
+		})
+		w.run(6 * time.Minute)
+
+		listed := w.listedOutages()
+		for _, o := range listed {
+			if !strings.Contains(o.Remedy, "do not drain") || strings.Contains(o.Remedy, "drain and") || strings.Contains(o.Remedy, "fence test") {
+				t.Errorf("status shows %s", describeOutages(o))
+			}
+		}
+		if len(listed) != 2 {
+			t.Errorf("status shows %s", describeOutages(listed...))
+		}
+	})
+}
