@@ -28,3 +28,23 @@ func TestDrillNeedsNoEditing(t *testing.T) {
 		}
 	}
 }
+
+func TestWrongCommandLineIsRefusedByName(t *testing.T) {
+	for line, want := range map[string]string{
+		"":                       "add --run",
+		"fast slow":              "not the name of a StorageClass",
+		"fast --node=n1":         "--node needs --run",
+		"--run -o wide":          "use json or yaml",
+		"--run --timeout=5s":     "give at least 20s",
+		"--run --size=0":         "--size must be positive",
+		"--run --run-as-user=-1": "must not be negative",
+	} {
+		cmd := New()
+		cmd.SilenceErrors, cmd.SilenceUsage = true, true
+		cmd.SetArgs(append([]string{}, strings.Fields(line)...))
+
+		if err := cmd.Execute(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("drill %s: %v, want %q", line, err, want)
+		}
+	}
+}

@@ -12,7 +12,7 @@ const MaxOutages = 100
 
 // bounded returns at most MaxOutages entries, the oldest first. It keeps the newest of each namespace, then the second
 // newest of each, and so on. So a namespace with many outages displaces only its own.
-func (all entries) bounded() []status.PastOutage {
+func bounded(all []*status.PastOutage) []status.PastOutage {
 	type ranked struct {
 		status.PastOutage
 		// newer counts the newer entries of the same namespace.
@@ -20,11 +20,11 @@ func (all entries) bounded() []status.PastOutage {
 	}
 
 	var candidates []ranked
-	for _, ofNamespace := range all {
-		slices.SortFunc(ofNamespace, func(a, b *status.PastOutage) int { return Compare(*b, *a) })
-		for newer, e := range ofNamespace {
-			candidates = append(candidates, ranked{*e, newer})
-		}
+	counts := map[string]int{}
+	slices.SortFunc(all, func(a, b *status.PastOutage) int { return Compare(*b, *a) })
+	for _, e := range all {
+		candidates = append(candidates, ranked{*e, counts[e.Namespace]})
+		counts[e.Namespace]++
 	}
 	slices.SortFunc(candidates, func(a, b ranked) int {
 		return cmp.Or(cmp.Compare(a.newer, b.newer), Compare(b.PastOutage, a.PastOutage))

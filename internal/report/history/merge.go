@@ -35,13 +35,29 @@ type Observation struct {
 	ReadySince func(namespace string, claims []string) time.Time
 }
 
-// entries has the outages by namespace.
-type entries map[string][]*status.PastOutage
+// entries are outages in the order in which they were added.
+type entries struct {
+	list []*status.PastOutage
+	// positions has those in list for each of keysOf.
+	positions map[string][]int
+}
+
+// keysOf names what an outage is about: the claims, which outlast a pod, or else the pod.
+func keysOf(namespace, pod string, claims []string) (keys []string) {
+	if len(claims) == 0 {
+		return []string{namespace + "/pod/" + pod}
+	}
+
+	for _, claim := range claims {
+		keys = append(keys, namespace+"/pvc/"+claim)
+	}
+	return keys
+}
 
 // merge returns the stored outages with all that an observation adds. It changes nothing if it is repeated, so every
 // leader can merge what it sees, whatever an earlier one has stored.
 func merge(stored []status.PastOutage, seen Observation) []status.PastOutage {
-	all := entries{}
+	all := &entries{positions: map[string][]int{}}
 	for _, e := range stored {
 		all.add(e)
 	}
@@ -59,38 +75,37 @@ func merge(stored []status.PastOutage, seen Observation) []status.PastOutage {
 		}
 	}
 
-	for _, ofNamespace := range all {
-		for _, e := range ofNamespace {
-			if e.Ended.IsZero() && !lasting[e] {
-				e.Ended = findEnd(e, seen)
-			}
+	for _, e := range all.list {
+		if e.Ended.IsZero() && !lasting[e] {
+			e.Ended = findEnd(e, seen)
 		}
 	}
-	return all.bounded()
+	return bounded(all.list)
 }
 
-func (all entries) add(e status.PastOutage) *status.PastOutage {
+func (all *entries) add(e status.PastOutage) *status.PastOutage {
 	e.Claims = e.Claims[:min(len(e.Claims), maxClaims)]
-	all[e.Namespace] = append(all[e.Namespace], &e)
+	for _, key := range keysOf(e.Namespace, e.Pod, e.Claims) {
+		all.positions[key] = append(all.positions[key], len(all.list))
+	}
+	all.list = append(all.list, &e)
 	return &e
 }
 
-// find returns the newest entry of a namespace that matches, or nil.
-func (all entries) find(namespace string, matches func(*status.PastOutage) bool) *status.PastOutage {
-	for _, e := range slices.Backward(all[namespace]) {
-		if matches(e) {
-			return e
+// find returns the newest entry with one of the keys that matches, or nil.
+func (all *entries) find(keys []string, matches func(*status.PastOutage) bool) *status.PastOutage {
+	var positions []int
+	for _, key := range keys {
+		positions = append(positions, all.positions[key]...)
+	}
+	slices.Sort(positions)
+
+	for _, i := range slices.Backward(positions) {
+		if matches(all.list[i]) {
+			return all.list[i]
 		}
 	}
 	return nil
-}
-
-// isAbout reports whether an entry is about a pod, or about another one with one of its claims.
-func isAbout(e *status.PastOutage, pod string, claims []string) bool {
-	if len(claims) == 0 {
-		return e.Pod == pod
-	}
-	return slices.ContainsFunc(e.Claims, func(claim string) bool { return slices.Contains(claims, claim) })
 }
 
 // lastedUntil reports whether an outage had not ended well before a time.
@@ -99,11 +114,9 @@ func lastedUntil(e *status.PastOutage, at time.Time) bool {
 }
 
 // mergeMove completes the entry of the outage that a move has ended, or adds one.
-func (all entries) mergeMove(m status.PastMove) {
+func (all *entries) mergeMove(m status.PastMove) {
 	for namespace, claims := range byNamespace(m.Claims) {
-		e := all.find(namespace, func(e *status.PastOutage) bool {
-			return e.From == m.From && isAbout(e, "", claims) && isOfMove(e, m)
-		})
+		e := all.find(keysOf(namespace, "", claims), func(e *status.PastOutage) bool { return e.From == m.From && isOfMove(e, m) })
 		if e == nil {
 			e = all.add(status.PastOutage{Namespace: namespace, Claims: claims, From: m.From})
 		}
@@ -134,8 +147,8 @@ func isOfMove(e *status.PastOutage, m status.PastMove) bool {
 }
 
 // mergeOutage returns the entry of a pod that is down, or nil if that outage is not worth one yet.
-func (all entries) mergeOutage(o status.Outage) *status.PastOutage {
-	e := all.find(o.Namespace, func(e *status.PastOutage) bool { return isAbout(e, o.Name, o.Claims) && continues(e, o) })
+func (all *entries) mergeOutage(o status.Outage) *status.PastOutage {
+	e := all.find(keysOf(o.Namespace, o.Name, o.Claims), func(e *status.PastOutage) bool { return continues(e, o) })
 	if e == nil && !isWorthKeeping(o) {
 		return nil
 	}
@@ -174,12 +187,12 @@ func continues(e *status.PastOutage, o status.Outage) bool {
 	return e.From == o.Node && lastedUntil(e, o.Since)
 }
 
-// isWorthKeeping leaves out a node that has only missed a heartbeat, and a pod that is only slow to start.
+// isWorthKeeping leaves out a node that has only missed a few heartbeats, and a pod that is only slow to start.
 func isWorthKeeping(o status.Outage) bool {
 	if o.Failure == status.Stuck {
 		return o.Pages
 	}
-	return o.Blocked || o.Step != status.Detecting
+	return o.Blocked || o.Step != status.Detecting && o.Step != status.Starting
 }
 
 // findEnd dates the end of an outage that is over. The pod knows it better than a leader that may have been away.
