@@ -91,7 +91,7 @@ func (d *drill) chooseNext(result status.Drill) status.Next {
 			Command: "kubectl ha-sidecar fence test " + release.ShellWord(d.class),
 		}
 	case result.Verdict == status.DrillPassed:
-		return status.Next{Why: "Bring machine " + d.seen.from + " back. This then shows whether all is as before.", Command: statuscmd.AskAgain}
+		return status.Next{Why: "Before you bring machine " + d.seen.from + " back, see whether other pods are still being moved.", Command: statuscmd.AskAgain}
 	case result.Verdict == status.DrillFailed:
 		return status.Next{Why: "See what is down, and why. Then bring machine " + d.seen.from + " back.", Command: statuscmd.AskAgain}
 	default:

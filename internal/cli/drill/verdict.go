@@ -89,7 +89,7 @@ func judge(e evidence, stopped error) (status.Verdict, string) {
 	case e.move.From != e.from:
 		return status.DrillInconclusive, "the pod was replaced, but ha-sidecar has not moved it; a drain or a deleted pod is no failure of a machine"
 	}
-	return status.DrillPassed, fmt.Sprintf("the pod moved from node %s to node %s. All %d writes that were seen synced are there, and node %[1]s wrote nothing after the move", e.from, e.to, e.synced)
+	return status.DrillPassed, fmt.Sprintf("the pod moved from %s to %s. All %d writes that were seen synced are there, and %[1]s wrote nothing after the move", e.from, e.to, e.synced)
 }
 
 func (d *drill) judge(stopped error) status.Drill {

@@ -19,7 +19,7 @@ func TestVerdict(t *testing.T) {
 		want    status.Verdict
 		why     string
 	}{
-		"a clean move":                  {func(*evidence) {}, nil, status.DrillPassed, "from node n1 to node n2"},
+		"a clean move":                  {func(*evidence) {}, nil, status.DrillPassed, "from n1 to n2"},
 		"the last write is the synced":  {func(e *evidence) { e.synced = 52 }, nil, status.DrillPassed, "52 writes"},
 		"one write is lost":             {func(e *evidence) { e.synced = 53 }, nil, status.DrillFailed, "write 53 was synced, but node n2 reads write 52"},
 		"one write is late":             {func(e *evidence) { e.successor.Found.Last++ }, nil, status.DrillFailed, "two nodes wrote at once"},

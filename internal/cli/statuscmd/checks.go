@@ -67,7 +67,7 @@ func (sc screen) checkInstance(in status.Instance) []check {
 
 // describeNodeFailure words a value of --node-failure.
 func describeNodeFailure(value string) string {
-	after, isKnown := map[string]string{"notready": "about 50 s", "lease": "10 s"}[value]
+	after, isKnown := map[string]string{"notready": "about a minute", "lease": "10 s"}[value]
 	if !isKnown {
 		after = value
 	}
@@ -109,19 +109,12 @@ func (sc screen) warnOfNodes(label string, nodes []status.Node, causeOf func(sta
 // staleSurveyAfter is the age from which the screen says how old the totals are.
 const staleSurveyAfter = time.Minute
 
-// checkLimit says which nodes fail, and how many may. The limit leaves out a node that is off, or has failed earlier.
+// checkLimit says which nodes fail, or else how many may. While one fails, only the forecasts know what a further failure
+// would do.
 func (sc screen) checkLimit(in status.Instance) check {
 	b := in.Breaker
-	down := sets.New(b.Excluded...).Insert(listDownNodes(status.Status{Instances: []status.Instance{in}})...)
-	failing := sc.names(sets.List(sets.New(b.Failing...).Union(down)))
-
-	limit := fmt.Sprintf("pods move while at most %d of %d fail", b.Limit, b.Nodes)
-	switch {
-	case b.Limit < 0:
-		limit = "the circuit breaker is off"
-	case down.Delete(b.Failing...).Len() > 0:
-		limit = fmt.Sprintf("pods move while at most %d of the other %d fail", b.Limit, b.Nodes)
-	}
+	down := listDownNodes(status.Status{Instances: []status.Instance{in}})
+	failing := sc.names(sets.List(sets.New(slices.Concat(b.Failing, b.Excluded, down)...)))
 
 	switch {
 	case b.State == status.BreakerOpen:
@@ -129,9 +122,11 @@ func (sc screen) checkLimit(in status.Instance) check {
 	case b.State == status.BreakerHalfOpen:
 		return check{red, "The circuit breaker is half-open, and allows only trial moves. Failing: " + cmp.Or(failing, "none")}
 	case failing != "":
-		return check{red, "Failing: " + failing + "; " + limit}
+		return check{red, "Failing: " + failing}
+	case b.Limit < 0:
+		return check{green, "No node fails; the circuit breaker is off"}
 	}
-	return check{green, "No node fails; " + limit}
+	return check{green, fmt.Sprintf("No node fails; pods move while at most %d of %d fail", b.Limit, b.Nodes)}
 }
 
 // checkForecasts has a line for each assumed failure. It leaves out a stop or a power loss that ends like a hang.

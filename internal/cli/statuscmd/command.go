@@ -264,6 +264,9 @@ func (o *options) ask(ctx context.Context, about subject) (status.Status, error)
 	if about.hasNextStep() {
 		next = NextStep(reports)
 	}
+	if strings.HasPrefix(next.Command, drillRun) && o.hasMovedPod(ctx) {
+		next = status.Next{}
+	}
 
 	s := join(reports, about)
 	if i := slices.IndexFunc(s.Instances, isSilent); i >= 0 && o.address == "" {

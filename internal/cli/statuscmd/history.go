@@ -171,6 +171,16 @@ func (o *options) readHistory(ctx context.Context, namespace string) (outages []
 	return outages, nil
 }
 
+// hasMovedPod reports whether the history shows a failover that has worked. A drill leaves no other trace.
+func (o *options) hasMovedPod(ctx context.Context) bool {
+	if o.address != "" {
+		return false
+	}
+
+	outages, _ := o.readHistory(ctx, metav1.NamespaceAll) // a user who may not read it is only offered a drill
+	return slices.ContainsFunc(outages, func(past status.PastOutage) bool { return past.Way != "" && !past.Ended.IsZero() })
+}
+
 func (c *cluster) readHistoryOf(ctx context.Context, lease *coordinationv1.Lease) ([]status.PastOutage, error) {
 	name := history.ConfigMapName(lease.Name)
 	cm, err := c.CoreV1().ConfigMaps(lease.Namespace).Get(ctx, name, metav1.GetOptions{})

@@ -26,10 +26,14 @@ func withHistory(t *testing.T, outages string) *fixture {
 	f := newFixture(t)
 	f.install(clusterReport()).lease.Spec.HolderIdentity = nil
 	f.pods = nil
+	f.serveHistory(outages)
+	return f
+}
+
+func (f *fixture) serveHistory(outages string) {
 	f.faults["/configmaps/ha-sidecar-cluster-history"] = func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, http.StatusOK, v1.ConfigMap{Data: map[string]string{"outages.v1.json": outages}})
 	}
-	return f
 }
 
 func TestHistoryNeedsNoLeader(t *testing.T) {
@@ -39,6 +43,7 @@ func TestHistoryNeedsNoLeader(t *testing.T) {
 
 	got.want(t, 0, "Mar 08 23:10 shop/pg-0 dead node node-2 node-1 59s fence", "wiki/web-5f-x lost path node-3 node-2 23s", "shop/redis-0 dead node node-3 - 12m", "2m so far")
 	wantOneScreen(t, got.stdout)
+	wantGolden(t, "history", "history -A", got)
 	run(t, "history -A -o wide").want(t, 0, "+50s +52s +59s data-pg-0", "BreakerOpen: too many nodes failed at once")
 }
 
@@ -104,4 +109,20 @@ func TestHistoryPrintsNoControlCharacter(t *testing.T) {
 	for _, line := range []string{"history", "history -o wide", "history -o json", "history -o yaml"} {
 		run(t, line).want(t, 0, "2Jb", "!\x1b", "!\a")
 	}
+}
+
+func TestDrillIsProposedUntilAPodHasMoved(t *testing.T) {
+	for outages, want := range map[string]string{"[]": "Next: kubectl ha-sidecar drill --run fast", lastNight: "No step is left"} {
+		f := newFixture(t)
+		f.install(threeMachines(func(r *status.Report) { r.Pods = nil })[0])
+		f.serveHistory(outages)
+
+		run(t, "status -A").want(t, 0, want)
+	}
+}
+
+func TestNoDrillIsProposedWhileANodeIsDown(t *testing.T) {
+	newFixture(t).install(threeMachines(hasMoved, func(r *status.Report) { r.Pods, r.Instance.PastMoves = nil, nil })[0])
+
+	run(t, "status -A").want(t, 0, "node-2 is still down: start it", "!drill")
 }

@@ -219,6 +219,7 @@ func (s setup) canEnforce() bool {
 
 const (
 	fenceTest = "kubectl ha-sidecar fence test"
+	drillRun  = "kubectl ha-sidecar drill --run"
 	initPower = "kubectl ha-sidecar init --agent=outlet -o power --dir=ha"
 )
 
@@ -310,7 +311,8 @@ func (s setup) testPowerDevices() status.Next {
 // with one ready replica.
 func (s setup) startNodes() status.Next {
 	down := listDownNodes(status.Status{Instances: []status.Instance{s.Instance}})
-	if len(down) == 0 || len(s.Outages) > 0 || !slices.ContainsFunc(s.pods, isAtRisk) {
+	areAllProtected := len(s.pods) > 0 && !slices.ContainsFunc(s.pods, isAtRisk)
+	if len(down) == 0 || len(s.Outages) > 0 || areAllProtected {
 		return status.Next{}
 	}
 	return status.Next{Why: describeDownNodes(down, s.pods), Command: AskAgain}
@@ -386,7 +388,7 @@ func proposeDrill(s status.Status) status.Next {
 	}
 
 	return status.Next{
-		Why:     "There is no stateful pod yet. To prove a failover, this starts a small one, and names a machine for you to cut.",
-		Command: "kubectl ha-sidecar drill --run " + release.ShellWord(classes[0]),
+		Why:     "To prove a failover, this starts a small stateful pod, and names a machine for you to cut.",
+		Command: drillRun + " " + release.ShellWord(classes[0]),
 	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -50,19 +49,18 @@ func (sc screen) describeOutcome(s status.Status) string {
 	}
 
 	var pods []string
-	var longest time.Duration
+	var seconds int64
 	nodes := sets.New[string]()
 	for _, m := range moves {
 		pods = append(pods, sc.namesOfMove(m)...)
 		nodes.Insert(cmp.Or(m.To, "another node"))
-		longest = max(longest, m.Recovered.Sub(cmp.Or(m.Failed, m.Began)))
+		seconds = max(seconds, m.Recovered.Unix()-cmp.Or(m.Failed, m.Began).Unix()) // as in the history
 	}
 
-	seconds := longest.Round(time.Second).Seconds()
 	if len(pods) == 1 {
-		return fmt.Sprintf("%s runs on %s again, after %.0f s.", pods[0], sc.names(sets.List(nodes)), seconds)
+		return fmt.Sprintf("%s runs on %s again, after %d s.", pods[0], sc.names(sets.List(nodes)), seconds)
 	}
-	return fmt.Sprintf("%s run again, on %s, after at most %.0f s.", sc.names(pods), sc.names(sets.List(nodes)), seconds)
+	return fmt.Sprintf("%d pods run again, after at most %d s: %s.", len(pods), seconds, sc.names(pods))
 }
 
 // namesOfMove names the pods of a move. A leader that has only finished it knows just their claims.
@@ -82,7 +80,7 @@ func describeDownNodes(down []string, pods []status.Pod) string {
 
 	advice := down[0] + " is still down: start it."
 	if len(down) > 1 {
-		advice = text.Names(down) + " are still down: start them."
+		advice = Count(len(down), "node") + " are still down: start them."
 	}
 
 	switch protected := countPods(pods, func(p status.Pod) bool { return p.DeadNode.Protected() }); {

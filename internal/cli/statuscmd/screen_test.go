@@ -162,6 +162,20 @@ func afterTheDrill() []status.Report {
 	return []status.Report{r}
 }
 
+// wantGolden compares a command's output with a file of testdata.
+func wantGolden(t *testing.T, file, line string, r result) {
+	t.Helper()
+	got, path := "$ kubectl ha-sidecar "+line+"\n"+strings.ReplaceAll(r.stdout, "\x1b", `\e`)+r.stderr, "testdata/"+file+".txt"
+	var err error
+	if *rewrite {
+		err = os.WriteFile(path, []byte(got), 0o644)
+	}
+	want, errRead := os.ReadFile(path)
+	if diff := cmp.Diff(string(want), got); diff != "" || errors.Join(err, errRead) != nil {
+		t.Errorf("%s differs; if that is intended, run with -rewrite: %v\n%s", path, errors.Join(err, errRead), diff)
+	}
+}
+
 func TestGoldenOutput(t *testing.T) {
 	for _, c := range []struct {
 		file, line string
@@ -198,15 +212,7 @@ func TestGoldenOutput(t *testing.T) {
 			}
 			r := run(t, c.line)
 			r.want(t, c.code)
-			got, path := "$ kubectl ha-sidecar "+c.line+"\n"+strings.ReplaceAll(r.stdout, "\x1b", `\e`)+r.stderr, "testdata/"+c.file+".txt"
-			var err error
-			if *rewrite {
-				err = os.WriteFile(path, []byte(got), 0o644)
-			}
-			want, errRead := os.ReadFile(path)
-			if diff := cmp.Diff(string(want), got); diff != "" || errors.Join(err, errRead) != nil {
-				t.Errorf("%s differs; if that is intended, run with -rewrite: %v\n%s", path, errors.Join(err, errRead), diff)
-			}
+			wantGolden(t, c.file, c.line, r)
 			if strings.Contains(c.line, " -o ") {
 				return
 			}

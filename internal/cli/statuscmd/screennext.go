@@ -52,7 +52,7 @@ func (sc screen) formatEnd(s status.Status) string {
 		return sc.formatParagraph(move.Join(" ", outcome, describeDownNodes(listDownNodes(s), s.Pods)))
 	case !sc.about.hasNextStep():
 		return ""
-	case s.Next.Command == "" && len(s.Down) == 0 && len(s.Pods) > 0:
+	case s.Next.Command == "" && len(s.Down) == 0:
 		return sc.formatParagraph(move.Join(" ", outcome, "No step is left."))
 	}
 

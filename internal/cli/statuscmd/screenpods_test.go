@@ -21,7 +21,7 @@ func TestBreakerNamesTheNodesThatItLeavesOut(t *testing.T) {
 	r.Instance.Breaker = status.Breaker{State: "closed", Nodes: 2, Limit: 1, Excluded: []string{"worker-1"}}
 	newFixture(t).install(r)
 
-	run(t, "status").want(t, 0, "Failing: worker-1; pods move while at most 1 of the other 2 fail")
+	run(t, "status").want(t, 0, "Failing: worker-1", "!pods move while")
 	run(t, "status -o wide").want(t, 0, "1 of 3 nodes down (worker-1); 0 of the other 2 failing, limit 1")
 }
 
@@ -31,6 +31,6 @@ func TestNodeThatIsOffIsNamedAndCounted(t *testing.T) {
 	r.Instance.Nodes = []status.Node{{Name: "worker-3", NotReadySince: now.Add(-13 * time.Hour)}}
 	newFixture(t).install(r)
 
-	run(t, "status").want(t, 0, "Failing: worker-3; pods move while at most 1 of the other 2 fail")
+	run(t, "status").want(t, 0, "Failing: worker-3", "!pods move while")
 	run(t, "status -o wide").want(t, 0, "1 of 3 nodes down (worker-3); 0 of the other 2 failing", "Not Ready: worker-3 for 13h")
 }

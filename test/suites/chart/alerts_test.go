@@ -234,7 +234,7 @@ func TestAlertForAMoveNamesTheNamespaceAndTheTime(t *testing.T) {
 		labels["pod_namespace"] = namespace
 		alert := map[string]any{"exp_labels": labels, "exp_annotations": map[string]string{
 			"summary":     "A pod was moved in " + want.place + ".",
-			"description": "The last move there ended at 1970-01-01 00:00:50 +0000 UTC. To see the pod and what failed, run: kubectl ha-sidecar status " + want.flag,
+			"description": "The last move there ended at 1970-01-01 00:00:50 +0000 UTC. To see the pod and what failed, run: kubectl ha-sidecar history " + want.flag,
 			"runbook_url": alerts[name].Annotations["runbook_url"],
 		}}
 

@@ -104,7 +104,7 @@ groups:
           summary: A pod was moved in {{ if eq $labels.pod_namespace "_other" }}a further namespace{{ else }}namespace {{ $labels.pod_namespace }}{{ end }}.
           description: >-
             The last move there ended at {{ $value | humanizeTimestamp }}. To see the pod and what failed, run:
-            kubectl ha-sidecar status {{ if eq $labels.pod_namespace "_other" }}-A{{ else }}-n {{ $labels.pod_namespace }}{{ end }}
+            kubectl ha-sidecar history {{ if eq $labels.pod_namespace "_other" }}-A{{ else }}-n {{ $labels.pod_namespace }}{{ end }}
       - alert: HASidecarWaitOverdue
         expr: max by (reason) (max_over_time(ha_sidecar_overdue_waits{job="$job", reason!~"Machine.*"}[2m])) > 0
         labels: {severity: warning}
