@@ -39,7 +39,7 @@ func linesOf(t *testing.T, file, pattern string) (found []string) {
 // A node does not pull a tag that it has already, so an upgrade to the same tag would keep the old program.
 func TestManualGivesEachBuildItsOwnTag(t *testing.T) {
 	t.Parallel()
-	for _, file := range []string{"README.md", "docs/guide.md", "docs/setup/power-fence.md"} {
+	for _, file := range []string{"README.md", "docs/guide.md", "docs/setup/share.md", "docs/setup/power-fence.md"} {
 		for _, tag := range linesOf(t, file, `\bIMAGE=[\w./-]+:(\S+)`) {
 			if tag != "$TAG" {
 				t.Errorf("%s builds the tag %s", file, tag)

@@ -133,7 +133,7 @@ func TestPluginAcceptsTheCommandsOfTheManual(t *testing.T) {
 	}
 }
 
-func TestDrillOptsInAndHasTheNamesThatTheGuideUses(t *testing.T) {
+func TestDrillOptsInAndHasTheNamesThatTheManualUses(t *testing.T) {
 	root, all := manual(t)
 	content, err := os.ReadFile(filepath.Join(root, "docs", "drill.yaml"))
 	rig.Must(t, err)
@@ -144,8 +144,8 @@ func TestDrillOptsInAndHasTheNamesThatTheGuideUses(t *testing.T) {
 	}
 	claim := set.Spec.VolumeClaimTemplates[0]
 	for _, want := range []string{"pod/" + set.Name + "-0", "pvc/" + claim.Name + "-" + set.Name + "-0"} {
-		if !strings.Contains(all[filepath.Join(root, "docs", "guide.md")], want) {
-			t.Errorf("docs/guide.md lacks %q", want)
+		if !strings.Contains(all[filepath.Join(root, "docs", "operate", "drill.md")], want) {
+			t.Errorf("docs/operate/drill.md lacks %q", want)
 		}
 	}
 }
