@@ -30,6 +30,8 @@ const (
 	readsToWatch = 100
 	// remindAfter is the time between two lines about the same wait.
 	remindAfter = 30 * time.Second
+	// explainAfter is longer than a step of a move that works. Kubernetes warns during such a move too, of what passes by itself.
+	explainAfter = 2 * time.Minute
 )
 
 // awaitWriter returns once the pod has shown that it can write.
@@ -102,10 +104,12 @@ func (d *drill) follow(ctx context.Context) error {
 			return timeoutError{stage: current, after: d.Timeout, detail: d.explain(ctx, current)}
 		case current != shown:
 			d.Step("%s", d.describe(current))
-		case time.Since(shownAt) >= remindAfter:
-			d.Step("Waiting for %s%s", current, d.explain(ctx, current))
-		default:
+		case time.Since(shownAt) < remindAfter:
 			continue
+		case spent[current] < explainAfter:
+			d.Step("Waiting for %s", current)
+		default:
+			d.Step("Waiting for %s%s", current, d.explain(ctx, current))
 		}
 		shown = current
 		shownAt = time.Now()
