@@ -126,6 +126,33 @@ func (d *drill) removeLeftovers(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := d.awaitVolumesDeleted(ctx, d.connection.Namespace()); err != nil {
+		return err
+	}
+
 	d.Say("Nothing is left of a drill.")
 	return nil
+}
+
+// awaitVolumesDeleted waits for the driver to delete the volumes whose claims an earlier cleanup has deleted. An empty
+// namespace stands for all.
+func (d *drill) awaitVolumesDeleted(ctx context.Context, namespace string) error {
+	patient := d.Progress
+	patient.Timeout = min(d.Timeout, cleanupTimeout)
+
+	return patient.Await(ctx, "the driver to delete a scratch volume", func() error {
+		list, err := d.servers.client().CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return err
+		}
+
+		for _, pv := range list.Items {
+			claim := pv.Spec.ClaimRef
+			wasOfDrill := claim != nil && strings.HasPrefix(claim.Name, workloadName+"-") && (namespace == "" || claim.Namespace == namespace)
+			if wasOfDrill && pv.Status.Phase != v1.VolumeBound && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete {
+				return fmt.Errorf("it still exists; see the events of kubectl describe pv %s", pv.Name)
+			}
+		}
+		return nil
+	})
 }

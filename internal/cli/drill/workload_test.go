@@ -37,6 +37,33 @@ func TestCleanupDeletesOnlyTheClaimsOfDrills(t *testing.T) {
 	})
 }
 
+func TestCleanupIsUnfinishedWhileTheDriverKeepsTheVolume(t *testing.T) {
+	for name, tc := range map[string]struct {
+		claim      string
+		phase      v1.PersistentVolumePhase
+		isFinished bool
+	}{
+		"the volume of a drill":       {workloadName + "-x7k2p", v1.VolumeReleased, false},
+		"a user's volume":             {"orders", v1.VolumeReleased, true},
+		"a user's copy, still in use": {workloadName + "-copy", v1.VolumeBound, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			api := fakeapi.New(&v1.PersistentVolume{
+				ObjectMeta: metav1.ObjectMeta{Name: "pv"}, Status: v1.PersistentVolumeStatus{Phase: tc.phase},
+				Spec: v1.PersistentVolumeSpec{
+					ClaimRef: &v1.ObjectReference{Namespace: "shop", Name: tc.claim}, PersistentVolumeReclaimPolicy: v1.PersistentVolumeReclaimDelete,
+				},
+			})
+			d := &drill{connection: statuscmd.NewConnection(&cobra.Command{}), servers: &servers{clients: []kubernetes.Interface{api}}}
+			d.Progress = statuscmd.Progress{Out: io.Discard, Timeout: time.Minute}
+
+			if err := d.removeLeftovers(t.Context()); (err == nil) != tc.isFinished {
+				t.Errorf("with %s, the cleanup returns %v", name, err)
+			}
+		})
+	}
+}
+
 func TestOtherServersNeedACertificate(t *testing.T) {
 	api := fakeapi.New(&discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: "kubernetes"},
