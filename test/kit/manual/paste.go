@@ -19,13 +19,22 @@ import (
 // Status is the command that a user repeats.
 const Status = "kubectl ha-sidecar status -A"
 
+// RunDrill begins the command that proves a failover.
+const RunDrill = "kubectl ha-sidecar drill --run"
+
+// CtrlC is the key that interrupts a command.
+const CtrlC = "\x03"
+
 // question ends the screen of a command that waits for an answer.
 const question = "[y/N] "
 
 // askAgainAfter is how long a user waits before repeating Status.
 const askAgainAfter = 2 * time.Second
 
-var nextLine = regexp.MustCompile(`(?m)^Next: (.*)\n*\z`)
+var (
+	nextLine     = regexp.MustCompile(`(?m)^Next: (.*)\n*\z`)
+	requestToCut = regexp.MustCompile(`Now cut machine (\S+),`)
+)
 
 // Paster is a user without a checkout, who sits at a terminal, answers yes, and does nothing but paste each Next: line.
 type Paster struct {
@@ -72,15 +81,36 @@ func (p *Paster) Export(name, value string) { p.env = append(p.env, name+"="+val
 
 // Run runs a command line on a terminal, and returns its screen.
 func (p *Paster) Run(ctx context.Context, line string) rig.Screen {
-	// script gives the command a terminal. Only a command that asks gets an answer, which the terminal would echo.
+	// Only a command that asks gets an answer, which the terminal would echo.
+	return p.run(ctx, line, &terminal{beforeAnswer: p.BeforeAnswer}, strings.Contains(line, " test"))
+}
+
+// Drill runs a command line with drill --run. Once that names a machine, Drill calls act, which may cut it or press keys.
+func (p *Paster) Drill(ctx context.Context, line string, act func(machine string, keys io.Writer) error) (rig.Screen, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	var err error
+	screen := &terminal{}
+	screen.atRequestToCut = func(machine string) {
+		if err = act(machine, screen.keys); err != nil {
+			cancel()
+		}
+	}
+
+	shown := p.run(ctx, line, screen, true)
+	return shown, err
+}
+
+func (p *Paster) run(ctx context.Context, line string, screen *terminal, hasKeys bool) rig.Screen {
+	// script gives the command a terminal.
 	cmd := exec.CommandContext(ctx, "script", "--quiet", "--return", "--command", line, os.DevNull)
 	cmd.Dir = p.Home
 	cmd.Env = p.env
-	screen := &terminal{beforeAnswer: p.BeforeAnswer}
 	cmd.Stdout, cmd.Stderr = screen, screen
 
 	var err error
-	if strings.Contains(line, " test") {
+	if hasKeys {
 		screen.keys, err = cmd.StdinPipe()
 	}
 	if err == nil {
@@ -98,10 +128,19 @@ type terminal struct {
 	// keys is nil for a command that has no input.
 	keys         io.Writer
 	beforeAnswer func(screen string)
+	// atRequestToCut is called once, and nil afterwards.
+	atRequestToCut func(machine string)
 }
 
 func (t *terminal) Write(output []byte) (int, error) {
 	t.text.WriteString(strings.ReplaceAll(string(output), "\r", ""))
+	if t.atRequestToCut != nil {
+		if match := requestToCut.FindStringSubmatch(t.text.String()); match != nil {
+			t.atRequestToCut(match[1])
+			t.atRequestToCut = nil
+		}
+	}
+
 	if t.keys == nil || !strings.HasSuffix(t.text.String(), question) {
 		return len(output), nil
 	}
@@ -121,8 +160,8 @@ func NextOf(screen rig.Screen) string {
 	return ""
 }
 
-// Follow runs a command line, and then each Next: line, until Status exits with 0 and has none. After a command without
-// such a line, the user asks Status again.
+// Follow runs a command line, and then each Next: line, until Status exits with 0 and has none, or proposes the drill,
+// for which a machine has to be cut. After a command without such a line, the user asks Status again.
 func (p *Paster) Follow(ctx context.Context, line string) error {
 	for last := ""; ; {
 		screen := p.Run(ctx, line)
@@ -139,6 +178,8 @@ func (p *Paster) Follow(ctx context.Context, line string) error {
 		switch {
 		case ctx.Err() != nil:
 			return fmt.Errorf("the Next: lines lead to no end: %w", context.Cause(ctx))
+		case line == Status && screen.ExitCode == 0 && strings.HasPrefix(next, RunDrill):
+			return nil
 		case next != "":
 		case line == Status && screen.ExitCode == 0:
 			return nil

@@ -159,6 +159,15 @@ func (r *Rig) ExportAt(ctx context.Context, driver, handle string) error {
 	return errors.Join(errs...)
 }
 
+// Unexport ends ExportAt, after which the driver can delete the volume.
+func (r *Rig) Unexport(ctx context.Context, driver, handle string) error {
+	store, err := state.New(state.Config{Dir: r.stateDirOf(driver)})
+	if err != nil {
+		return err
+	}
+	return store.Unpublish(ctx, handle, "")
+}
+
 // Handle returns the volume handle of the named claim or PersistentVolume.
 func (r *Rig) Handle(name string) (string, error) {
 	source, err := r.source(name)

@@ -83,14 +83,28 @@ func TestNextLinesProtectADiskInAnUnusualCluster(t *testing.T) {
 
 func startNewcomer(t *testing.T, cfg rig.Config) *newcomer {
 	t.Helper()
+	cfg.Images = []string{postgres.Image}
+	user := startThreeMachines(t, cfg)
+	user.db = user.startPostgres("db")
+	return user
+}
+
+// startThreeMachines returns a newcomer who has no database yet.
+func startThreeMachines(t *testing.T, cfg rig.Config) *newcomer {
+	t.Helper()
 	cfg.Real, cfg.ControlPlaneOnNodes, cfg.ClusterMode, cfg.Lax, cfg.Untested = true, true, true, true, true
-	cfg.Dir, cfg.Nodes, cfg.Images = rig.TempDir(t), 3, []string{postgres.Image}
+	cfg.Dir, cfg.Nodes = rig.TempDir(t), 3
 	c := newCluster(t, rig.StartTest(rig.Context(t, timeout), t, cfg))
 	c.ctx = rig.Context(t, 6*timeout)
 
-	paster, err := manual.NewPaster(c.Rig, t.TempDir(), t.Logf)
+	return c.newUser()
+}
+
+func (c cluster) newUser() *newcomer {
+	c.t.Helper()
+	paster, err := manual.NewPaster(c.Rig, c.t.TempDir(), c.t.Logf)
 	c.must(err)
-	return &newcomer{cluster: c, Paster: paster, db: c.startPostgres("db")}
+	return &newcomer{cluster: c, Paster: paster}
 }
 
 // install runs the README's command with the packaged chart, and pastes each Next: line from there on.
@@ -100,7 +114,7 @@ func (n *newcomer) install() {
 	n.must(err)
 
 	began := time.Now()
-	n.must(n.Follow(n.ctx, "helm install ha-sidecar ./ha-sidecar-*.tgz -n ha-sidecar --create-namespace --set cluster.enabled=true --set sidecar.image.repository=localhost/ha-sidecar:dev"))
+	n.must(n.Follow(n.ctx, "helm install ha-sidecar ./ha-sidecar-*.tgz -n ha-sidecar --create-namespace --set image=localhost/ha-sidecar:dev"))
 	n.t.Logf("%d commands in %.0f s:\n%s", len(n.Commands), time.Since(began).Seconds(), strings.Join(n.Commands, "\n"))
 }
 
