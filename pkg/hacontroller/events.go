@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/bits"
 	"slices"
 	"strings"
@@ -226,7 +227,8 @@ func (hac *HAController) refuseOperation(ctx context.Context, l *live, op *opera
 	event := RefusedEventReason
 	if why.Reason == ReasonNotStopped {
 		event = EndedEventReason
-		why.StopsFirst = slices.ContainsFunc(op.pods, move.HasStopDeadline)
+		// A drain for this pod would evict the others of its node too.
+		why.StopsFirst = slices.ContainsFunc(slices.Collect(maps.Values(l.pods)), isStoppingFirst)
 	}
 
 	for _, obj := range subjects {

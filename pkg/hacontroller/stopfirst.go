@@ -26,15 +26,9 @@ func (op *operation) stopsFirst(pod *v1.Pod) bool {
 	return isListed && !move.WaitsForMounts(pod)
 }
 
-// setStopDeadline makes the kubelet stop the pod. The API server refuses the patch if the pod has another UID.
 func (hac *HAController) setStopDeadline(ctx context.Context, pod *v1.Pod) error {
-	patch := map[string]any{
-		"metadata": map[string]any{"uid": pod.UID},
-		"spec":     map[string]any{"activeDeadlineSeconds": move.StopDeadline},
-	}
-
 	return hac.write(ctx, func(ctx context.Context) error {
-		if _, err := kube.MergePatch(ctx, hac.client.CoreV1().Pods(pod.Namespace), pod.Name, patch); err != nil {
+		if _, err := kube.MergePatch(ctx, hac.client.CoreV1().Pods(pod.Namespace), pod.Name, move.StopPatch(pod)); err != nil {
 			return fmt.Errorf("setting activeDeadlineSeconds: %w", err)
 		}
 		return nil
@@ -49,6 +43,8 @@ func (hac *HAController) timeToStop(op *operation, pod *v1.Pod) time.Duration {
 	}
 	return hac.evictDeadline + max(graceOf(pod)-hac.evictGraceMax, 0)
 }
+
+func isStoppingFirst(pod *v1.Pod) bool { return move.HasStopDeadline(pod) && !kube.Finished(pod) }
 
 // indexStoppedPod selects a pod only once it has failed. Before that, its deletion would start the successor beside it.
 func indexStoppedPod(pod *v1.Pod) []string {

@@ -60,7 +60,8 @@ func buildSurvey(d deps, c *controllers) ([]task, error) {
 		Dependencies: d.dependencyChecker(c).Check,
 		Outages:      outages.Now, LowerOrdinalStopped: outages.LowerOrdinalStopped, FenceWaits: c.fenceWaits,
 		DriverReports: d.driverMovesPods(), PreventsSecondWriter: c.preventsSecondWriter,
-		Informers: d.shared, Registry: d.registry, Clock: clock.RealClock{},
+		LacksRightToPatchPods: func() bool { return d.opts.enforces() && c.tolerations != nil && !c.mayPatchPods.Load() },
+		Informers:             d.shared, Registry: d.registry, Clock: clock.RealClock{},
 		MovedLastHour: outages.MovedLastHour, Holds: c.holds, Subjects: outages.Subjects, Recorder: d.bulkEvents,
 	})
 	if err != nil {

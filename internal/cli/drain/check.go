@@ -41,7 +41,8 @@ func (d Drainer) Pods(ctx context.Context, node string) ([]v1.Pod, error) {
 	}
 
 	objects := liveobjects.New(ctx, d.Client)
-	loss := cmp.Or(findLoss(move.Reader{Objects: withoutNamespaces{objects}}, pods), findStuckMembers(owners))
+	reader := move.Reader{Objects: withoutNamespaces{objects}}
+	loss := cmp.Or(findLoss(reader, pods), findSharedWriter(reader, pods), findStuckMembers(owners))
 	switch {
 	case loss != "":
 		return nil, fmt.Errorf("node %s is left alone, because %w: %s", node, ErrLoss, loss)

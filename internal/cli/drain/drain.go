@@ -140,6 +140,9 @@ func (d Drainer) evictPodsOf(ctx context.Context, o owner, timeout time.Duration
 				return err
 			}
 		}
+		if err := d.stopWriters(ctx, pods); err != nil {
+			return err
+		}
 		if err := helper.DeleteOrEvictPods(pods); err != nil {
 			return d.explainStay(ctx, pods, err)
 		}

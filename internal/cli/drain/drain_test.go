@@ -108,6 +108,10 @@ func (w *world) evict(action clienttesting.Action) (bool, runtime.Object, error)
 		return true, nil, apierrors.NewTooManyRequests("Cannot evict pod as it would violate the pod's disruption budget.", 0)
 	}
 
+	if len(eviction.DeleteOptions.DryRun) > 0 {
+		return true, nil, nil
+	}
+
 	evicted := fakeapi.Get[v1.Pod](w.api, "shop", eviction.Name)
 	fakeapi.Delete[v1.Pod](w.api, "shop", eviction.Name)
 	if strings.HasPrefix(eviction.Name, "quorum-") {

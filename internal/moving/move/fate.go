@@ -28,7 +28,7 @@ func (r Reader) FateOf(pod *v1.Pod) Fate { return r.FateUnder(pod, v1.TaintNodeU
 // FateUnder is FateOf for a node that has the NoExecute taint with this key, and cannot stop its pods.
 func (r Reader) FateUnder(pod *v1.Pod, taint string) Fate {
 	// Other controllers, such as a StatefulSet, wait until the old pod is gone. Only its kubelet can confirm that.
-	replacesAtOnce := isReplica(pod) || IsOwnedBy(pod, "Job")
+	replacesAtOnce := IsReplica(pod) || IsOwnedBy(pod, "Job")
 	after, isEvicted := evictedAfter(pod, taint)
 	if !replacesAtOnce || !isEvicted || kube.Finished(pod) {
 		return Fate{}

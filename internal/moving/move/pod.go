@@ -207,7 +207,7 @@ func (r Reader) Unordered(pod *v1.Pod, pv *v1.PersistentVolume, onNetwork bool) 
 		return fmt.Sprintf("PersistentVolume %s of pod %s has no VolumeAttachment, and is not known to be a network filesystem", pv.Name, PodName(pod))
 	case isForManyNodes(pv), IsOwnedBy(pod, "StatefulSet"), !r.AdmitsSecondWriter(pod):
 		return ""
-	case !isReplica(pod):
+	case !IsReplica(pod):
 		return fmt.Sprintf("PersistentVolume %s has no VolumeAttachment and is for one node, and the successor of pod %s may start before the pod has stopped", pv.Name, PodName(pod))
 	case r.sharesOnItsNode(pod, pv) && !r.IsConfined(pod):
 		return fmt.Sprintf("PersistentVolume %s has no VolumeAttachment and is for one node, and the successor of pod %s may start on another node than the volume's other pods", pv.Name, PodName(pod))

@@ -76,9 +76,15 @@ func WithoutStorageFence(remedy string) string { return withoutStorageFence.Repl
 // withoutDeletion rewords a remedy for a pod whose deletion would start a second writer.
 var withoutDeletion = strings.NewReplacer(
 	deletePod, stopPod+", since a deletion would start a second writer",
-	rebootNode, "if all other nodes work, reboot the node; do not drain it or delete the pod, which would start a second writer",
+	rebootNode, "if all other nodes work, reboot the node; do not drain it, since a deletion of its pods could start a second writer",
 	"delete the pod", stopPod,
 )
+
+// withoutDrain rewords a remedy for the node of a pod whose eviction would start a second writer.
+func withoutDrain(pod string) *strings.Replacer {
+	warning := ", but do not drain it, which would start a second writer beside pod " + pod
+	return strings.NewReplacer("drain and reboot the node", "reboot the node"+warning, "drain the node", "repair the node"+warning)
+}
 
 // AddReplica is the remedy for an ha-sidecar that would die with a node.
 const AddReplica = "run two replicas on different nodes (replicas in the chart)"
@@ -252,7 +258,7 @@ var rows = slices.Concat(waits, []Row{
 		Reason: EvictionForbidden, Effect: Refuses, Action: DeletePod,
 		Meaning:    "the eviction is forbidden",
 		Remedy:     deletePod,
-		Prevention: "grant ha-sidecar create on pods/eviction",
+		Prevention: "grant ha-sidecar create on pods/eviction, and for a Deployment on a ReadWriteOnce share also patch on pods",
 	},
 	{Reason: Finalizers, Effect: Refuses, Meaning: "the pod's finalizers block its deletion", Remedy: "check the controllers that own them"},
 	{Reason: ProofLost, Effect: Refuses, EndsIfOff: true, Meaning: "a VolumeAttachment vanished during the fence, which does not prove that the node has lost the volume", Remedy: "if the node responds, delete the pod"},

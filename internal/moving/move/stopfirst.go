@@ -17,26 +17,38 @@ import (
 const StopDeadline int64 = 1
 
 // MustStopFirst reports whether the deletion of a running pod would start a second writer, which StopDeadline avoids.
-func (r Reader) MustStopFirst(pod *v1.Pod) bool { return isReplica(pod) && r.AdmitsSecondWriter(pod) }
+func (r Reader) MustStopFirst(pod *v1.Pod) bool { return IsReplica(pod) && r.AdmitsSecondWriter(pod) }
+
+// WritesUntilStopped is MustStopFirst for a pod that may write now, and has no successor yet.
+func (r Reader) WritesUntilStopped(pod *v1.Pod) bool {
+	return !kube.Finished(pod) && !WaitsForMounts(pod) && pod.DeletionTimestamp == nil && r.MustStopFirst(pod)
+}
+
+// StopPatch is the merge patch that makes the kubelet stop a pod. The API server refuses it if the pod has another UID.
+func StopPatch(pod *v1.Pod) map[string]any {
+	return map[string]any{
+		"metadata": map[string]any{"uid": pod.UID},
+		"spec":     map[string]any{"activeDeadlineSeconds": StopDeadline},
+	}
+}
 
 // HasStopDeadline reports whether a pod has been told to stop in that way.
 func HasStopDeadline(pod *v1.Pod) bool {
-	return isReplica(pod) && ptr.Deref(pod.Spec.ActiveDeadlineSeconds, 0) == StopDeadline
+	return IsReplica(pod) && ptr.Deref(pod.Spec.ActiveDeadlineSeconds, 0) == StopDeadline
 }
 
 // IsStopping reports whether a pod has been told to stop in any way.
 func IsStopping(pod *v1.Pod) bool { return pod.DeletionTimestamp != nil || HasStopDeadline(pod) }
 
-// isReplica reports whether a pod's controller replaces it when it is deleted, and when it has failed.
-func isReplica(pod *v1.Pod) bool {
+// IsReplica reports whether a pod's controller replaces it when it is deleted, and when it has failed.
+func IsReplica(pod *v1.Pod) bool {
 	return IsOwnedBy(pod, "ReplicaSet") || IsOwnedBy(pod, "ReplicationController")
 }
 
 // FindUndrainable names the first of a node's pods that a drain would replace while it may still write, or returns "".
 func (r Reader) FindUndrainable(pods []*v1.Pod) (name string) {
 	for _, pod := range pods {
-		mayWrite := !kube.Finished(pod) && !WaitsForMounts(pod) && pod.DeletionTimestamp == nil
-		if mayWrite && r.MustStopFirst(pod) && (name == "" || PodName(pod) < name) {
+		if r.WritesUntilStopped(pod) && (name == "" || PodName(pod) < name) {
 			name = PodName(pod)
 		}
 	}

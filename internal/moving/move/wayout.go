@@ -148,7 +148,7 @@ func (f Finding) RemedyFor(s Subject) string {
 		remedy = withoutDeletion.Replace(remedy)
 	}
 	if s.Undrainable != "" {
-		remedy = strings.ReplaceAll(remedy, "drain and reboot the node", "reboot the node, but do not drain it, which would start a second writer beside pod "+s.Undrainable)
+		remedy = withoutDrain(s.Undrainable).Replace(remedy)
 	}
 	if f.Pod != "" {
 		remedy = strings.Replace(remedy, "delete the pod", "delete pod "+f.Pod, 1)

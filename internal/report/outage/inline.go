@@ -79,7 +79,7 @@ func explainInlineFailure(o *outage) explanation {
 	case move.LossByDeletion(o.pod) != "":
 		e.why.KeepsPod = true
 		e.why.Remedy = checkServer + "; only a new pod mounts the volume again, but " + move.LossByDeletion(o.pod)
-	case owner == "ReplicaSet":
+	case move.IsReplica(o.pod):
 		e.why.Remedy = move.InlineVolumeFails.Row().Remedy + "; delete the stopped pod only once it has Failed"
 	}
 	return e
@@ -88,7 +88,7 @@ func explainInlineFailure(o *outage) explanation {
 // stopsFirst reports whether a remedy must not delete a pod. An inline volume has no access mode that would allow two
 // writers, and a file that is open can still be written on a stale mount.
 func (t *Tracker) stopsFirst(o *outage) bool {
-	isInlineOfReplica := o.inline != nil && move.IsOwnedBy(o.pod, "ReplicaSet")
+	isInlineOfReplica := o.inline != nil && move.IsReplica(o.pod)
 	return isInlineOfReplica || t.writesUntilStopped(o.pod)
 }
 

@@ -34,7 +34,7 @@ func (s *Surveyor) forecast(ctx context.Context, nodes []string) ([]status.Pod, 
 		rest = rest[n:]
 	}
 
-	checks := []move.Check{s.checkMonitor(), s.checkTolerations}
+	checks := []move.Check{s.checkMonitor(), s.checkTolerations, s.checkStopDeadline}
 	checks = append(checks, s.cfg.Caveats()...)
 	if found := s.dependencies.Load(); found != nil {
 		checks = append(checks, found.Caveats)
@@ -118,6 +118,21 @@ func (s *Surveyor) findDriverWithoutFence(pvs []*v1.PersistentVolume) (catalog.D
 		}
 	}
 	return catalog.Driver{}, false
+}
+
+// checkStopDeadline blocks the eviction of a pod that has to stop first, if ha-sidecar may not set its deadline.
+func (s *Surveyor) checkStopDeadline(p *status.Pod, _ move.Scenario, way status.Way) []move.Caveat {
+	if way != status.Eviction || s.cfg.LacksRightToPatchPods == nil || !s.cfg.LacksRightToPatchPods() {
+		return nil
+	}
+	if pod := get[v1.Pod](s.pods, p.Namespace+"/"+p.Name); pod == nil || !s.reader.MustStopFirst(pod) {
+		return nil
+	}
+
+	return []move.Caveat{{Result: status.Blocked, Finding: move.Finding{
+		Reason: move.MissingPermission, Detail: "the pod has to stop before it is replaced, and ha-sidecar may not patch pods",
+		Remedy: "grant that to its ServiceAccount; the chart does so only together with its admission policies (rbac.admissionPolicy)",
+	}}}
 }
 
 // checkMonitor blocks the pods of a node if nothing would report a lost path there.

@@ -100,6 +100,8 @@ type Config struct {
 	// Holds explains why each hold lasts.
 	Holds func() []status.Wait
 
+	// LacksRightToPatchPods is true if no pod can be stopped by its deadline. It may be nil.
+	LacksRightToPatchPods func() bool
 	// PreventsSecondWriter reports whether Kubernetes would be kept from replacing a pod while its machine answers. It may
 	// be nil.
 	PreventsSecondWriter func(*v1.Pod, move.Fate) bool

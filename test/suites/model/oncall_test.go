@@ -197,6 +197,11 @@ func TestPodThatIsNeverMovedIsDownOnADeadNode(t *testing.T) {
 				continue // it is left to the installation of that driver
 			}
 
+			reason := c.reason
+			if !s.sidecar && c.source.NFS != nil {
+				reason = "AttachNotRequired" // it watches such a volume, but has no fence for it
+			}
+
 			t.Run(name+", "+installation, func(t *testing.T) {
 				s.prepare = func(w *world) { w.keepWorkloads("files-0") }
 				play(t, s, func(w *world) {
@@ -206,7 +211,7 @@ func TestPodThatIsNeverMovedIsDownOnADeadNode(t *testing.T) {
 					for _, d := range []time.Duration{2 * time.Minute, 5 * time.Minute} { // By then Kubernetes has deleted the pod.
 						w.run(d)
 						down := w.listedOutages()
-						if len(down) != 1 || down[0].Reason != c.reason || down[0].Command != c.command || !down[0].Pages || !w.pages() {
+						if len(down) != 1 || down[0].Reason != reason || down[0].Command != c.command || !down[0].Pages || !w.pages() {
 							t.Fatalf("the outages are %s", describeOutages(down...))
 						}
 						if remedy := down[0].Remedy; !strings.HasPrefix(remedy, "repair node n0") || strings.Contains(remedy, "confirm") != (c.command != "") {

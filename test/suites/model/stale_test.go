@@ -335,5 +335,27 @@ func TestNoRemedyDrainsTheNodeOfAPodThatHangsOnAReadWriteOnceShare(t *testing.T)
 		if len(listed) != 2 {
 			t.Errorf("status shows %s", describeOutages(listed...))
 		}
+
+		for _, harmful := range []string{"drain and", "drain the", "or stop the pod"} {
+			if events := w.eventsWith(harmful); len(events) > 0 {
+				t.Errorf("an event says %s", events[0])
+			}
+		}
 	})
+}
+
+func TestReplicaIsNotProtectedWithoutTheRightToStopIt(t *testing.T) {
+	for _, lacksRight := range []bool{false, true} {
+		t.Run(fmt.Sprint(lacksRight), func(t *testing.T) {
+			s := onNAS(3, notesOn("n0"))
+			s.mayNotPatchPods = lacksRight
+			play(t, s, func(w *world) {
+				w.run(2 * time.Minute)
+
+				if o := w.forecast("notes-first").LostPath; o.Protected() == lacksRight {
+					t.Errorf("lacks the right: %t; the forecast is %+v", lacksRight, o)
+				}
+			})
+		})
+	}
 }
