@@ -30,7 +30,7 @@ import (
 //go:embed drill.yaml
 var manifest string
 
-// minTimeout has room for the time in which the successor watches for a second writer.
+// minTimeout has room for the start of the writer.
 const minTimeout = 20 * time.Second
 
 const help = `With --run, drill proves a failover. It starts a small pod that writes to a
@@ -71,7 +71,7 @@ func New() *cobra.Command {
 	fs.BoolVar(&d.runs, "run", false, "run the drill, instead of printing a workload")
 	fs.StringVar(&d.node, "node", "", "the machine to cut; empty: the one whose loss disturbs least")
 	fs.StringVarP(&d.output, "output", "o", "", "json or yaml; the steps then go to the standard error")
-	fs.DurationVar(&d.Timeout, "timeout", 10*time.Minute, "limit for each step, also for your cut")
+	fs.DurationVar(&d.Timeout, "timeout", 10*time.Minute, "limit for each step, also for your cut; those of the move get at least 5m")
 	fs.BoolVar(&d.onlyCleanup, "cleanup", false, "only remove what an earlier drill has left")
 	d.AddFlags(fs)
 

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"time"
 
@@ -28,6 +29,8 @@ const (
 	silentAfter = 5 * time.Second
 	// readsToWatch take the successor at least 10 s, in which a writer that still runs would try 100 writes.
 	readsToWatch = 100
+	// moveTimeout is the time after which a pod that is down pages.
+	moveTimeout = 5 * time.Minute
 	// remindAfter is the time between two lines about the same wait.
 	remindAfter = 30 * time.Second
 	// explainAfter is longer than a step of a move that works. Kubernetes warns during such a move too, of what passes by itself.
@@ -53,6 +56,8 @@ func (d *drill) awaitWriter(ctx context.Context) error {
 			return statuscmd.Permanent(fmt.Errorf("its container has ended (the image must be an ha-sidecar that has drill --run): %w", cmp.Or(err, errRestarted)))
 		case err != nil:
 			return err
+		case line.Foreign != "", line.Found != nil:
+			return statuscmd.Permanent(d.spareVolume(ctx, cmp.Or(line.Foreign, path.Base(testpod.DataFile))))
 		case line.Wrote.Failed > 0:
 			return statuscmd.Permanent(fmt.Errorf("a write has failed: %s", line.Wrote.Error))
 		case !scratch.Works(line.Wrote):
@@ -70,7 +75,19 @@ func (d *drill) awaitWriter(ctx context.Context) error {
 		return fmt.Errorf("the scheduler has put the pod on node %s, and not on %s, which may be full or out of the volume's reach; choose another with --node", d.seen.from, d.node)
 	}
 	_, err = d.claim().FindVolume(ctx)
-	return err
+	return cmp.Or(err, d.checkServesNoShare(ctx, d.seen.from))
+}
+
+// spareVolume keeps the cleanup from deleting a volume that was not empty, and returns the error that ends the drill.
+func (d *drill) spareVolume(ctx context.Context, file string) error {
+	refusal := fmt.Sprintf("the new volume already has %q, so StorageClass %s gives a claim the data of others", file, d.class)
+
+	name, err := d.claim().KeepVolume(context.WithoutCancel(ctx))
+	if err != nil {
+		d.leavesAll = true
+		return fmt.Errorf("%s, and %w; set that volume's reclaim policy to Retain, and only then delete StatefulSet and claim %s/%s yourself", refusal, err, d.namespace, d.name)
+	}
+	return fmt.Errorf("%s; that data is kept, and you may delete the object PersistentVolume %s afterwards", refusal, name)
 }
 
 var errRestarted = errors.New("it was started again")
@@ -100,8 +117,8 @@ func (d *drill) follow(ctx context.Context) error {
 		last = time.Now()
 
 		switch {
-		case spent[current] >= d.Timeout:
-			return timeoutError{stage: current, after: d.Timeout, detail: d.explain(ctx, current)}
+		case spent[current] >= d.limitOf(current):
+			return timeoutError{stage: current, after: d.limitOf(current), detail: d.explain(ctx, current)}
 		case current != shown:
 			d.Step("%s", d.describe(current))
 		case time.Since(shownAt) < remindAfter:
@@ -115,6 +132,14 @@ func (d *drill) follow(ctx context.Context) error {
 		shownAt = time.Now()
 	}
 	return nil
+}
+
+// limitOf keeps a short --timeout from failing a move that is on time.
+func (d *drill) limitOf(s stage) time.Duration {
+	if s == waitingForCut {
+		return d.Timeout
+	}
+	return max(d.Timeout, moveTimeout)
 }
 
 // stage is what the drill waits for.

@@ -9,11 +9,14 @@ import (
 	"strings"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilrand "k8s.io/apimachinery/pkg/util/rand"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/scratch"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
@@ -50,7 +53,8 @@ func (d *drill) prepare(ctx context.Context) (*v1.Node, error) {
 	d.namespace = cmp.Or(d.connection.Namespace(), d.installed.Namespace)
 	d.name = workloadName + "-" + utilrand.String(5)
 
-	err = cmp.Or(d.checkEnforces(s), d.UseImageOf(d.installed), d.checkNoLeftovers(ctx), scratch.CheckNoFreeVolume(ctx, d.servers.client(), d.class, d.Size.Quantity))
+	err = cmp.Or(d.checkEnforces(s), d.UseImageOf(d.installed), d.checkNoLeftovers(ctx),
+		scratch.CheckOwnDirectory(class), scratch.CheckNoFreeVolume(ctx, d.servers.client(), d.class, d.Size.Quantity))
 	if err != nil {
 		return nil, err
 	}
@@ -117,10 +121,19 @@ func (d *drill) chooseNode(ctx context.Context, driver string) (*v1.Node, error)
 		return nil, fmt.Errorf("the drill needs two Ready nodes that are not cordoned and can mount the volumes of StorageClass %s", d.class)
 	}
 
+	shareServers, err := d.listShareServers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	nodes = slices.DeleteFunc(nodes, func(node *v1.Node) bool { return hasAddress(node, shareServers) })
+	if len(nodes) == 0 {
+		return nil, errors.New("each node that could be cut is the server of a share")
+	}
+
 	if d.node != "" {
 		i := slices.IndexFunc(nodes, func(node *v1.Node) bool { return node.Name == d.node })
 		if i < 0 {
-			return nil, fmt.Errorf("--node=%s: name a Ready node that is neither cordoned nor held, and can mount the volumes of StorageClass %s", d.node, d.class)
+			return nil, fmt.Errorf("--node=%s: name a Ready node that is neither cordoned nor held, serves no share, and can mount the volumes of StorageClass %s", d.node, d.class)
 		}
 		return nodes[i], nil
 	}
@@ -131,10 +144,45 @@ func (d *drill) chooseNode(ctx context.Context, driver string) (*v1.Node, error)
 	return slices.MinFunc(nodes, func(a, b *v1.Node) int { return d.rankRole(a) - d.rankRole(b) }), nil
 }
 
+// listShareServers returns the hosts that the PersistentVolumes name as their NFS servers, in lower case.
+func (d *drill) listShareServers(ctx context.Context) (sets.Set[string], error) {
+	list, err := d.servers.client().CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("listing PersistentVolumes: %w", err)
+	}
+
+	hosts := sets.New[string]()
+	for _, pv := range list.Items {
+		if source := kube.CSISource(&pv); source != nil {
+			hosts.Insert(cmp.Or(move.StorageOf(&pv).Server, strings.ToLower(source.VolumeAttributes["server"])))
+		}
+	}
+	return hosts, nil
+}
+
+// checkServesNoShare fails for a node whose loss would take the volumes of other nodes with it. The scheduler may have
+// chosen the writer's node, and only the scratch volume may name its server.
+func (d *drill) checkServesNoShare(ctx context.Context, name string) error {
+	node, nodeErr := d.servers.client().CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+	hosts, err := d.listShareServers(ctx)
+	if err := cmp.Or(nodeErr, err); err != nil {
+		return fmt.Errorf("checking node %s: %w", name, err)
+	}
+
+	if hasAddress(node, hosts) {
+		return fmt.Errorf("the writer's node %s is the server of a share, so choose another with --node", name)
+	}
+	return nil
+}
+
+func hasAddress(node *v1.Node, hosts sets.Set[string]) bool {
+	return slices.ContainsFunc(node.Status.Addresses, func(a v1.NodeAddress) bool { return hosts.Has(strings.ToLower(a.Address)) })
+}
+
 // rankRole is higher for a node whose loss takes more than its pods with it. A tainted node is set aside for other work.
 func (d *drill) rankRole(node *v1.Node) (rank int) {
 	isSetAside := slices.ContainsFunc(node.Spec.Taints, func(taint v1.Taint) bool { return taint.Effect != v1.TaintEffectPreferNoSchedule })
-	for _, applies := range []bool{isSetAside, scratch.IsControlPlane(node), d.servers.isOwnAt(node)} {
+	for _, applies := range []bool{isSetAside, scratch.IsControlPlane(node), hasAddress(node, d.servers.ownHosts)} {
 		if applies {
 			rank++
 		}

@@ -24,6 +24,8 @@ type drill struct {
 	// namespace and name are those of the claim and of the StatefulSet.
 	namespace, name string
 	seen            evidence
+	// leavesAll is true if a cleanup could delete data of others.
+	leavesAll bool
 }
 
 // start returns the exit code, and the error that remains to be printed.
@@ -83,6 +85,9 @@ func (d *drill) play(ctx context.Context, node *v1.Node) error {
 
 // conclude cleans up, and prints the verdict. stopped is why the drill ended early, or nil.
 func (d *drill) conclude(ctx context.Context, cmd *cobra.Command, stopped error) (int, error) {
+	if d.leavesAll {
+		return scratch.ExitError, stopped
+	}
 	result := d.judge(stopped)
 
 	// Neither Ctrl-C nor a cleanup that takes minutes may keep back the news of a second writer.

@@ -17,14 +17,11 @@ func (d *drill) askForCut(pods []status.Pod) {
 	d.Step("The writer runs on node %s, and has synced %d writes", d.seen.from, d.seen.synced)
 	d.Say("")
 
-	var moving, staying []string
-	for _, p := range pods[1:] {
-		if moves(p.DeadNode) {
-			moving = append(moving, p.Namespace+"/"+p.Name)
-		} else {
-			staying = append(staying, p.Namespace+"/"+p.Name)
-		}
-	}
+	moving := namesOf(pods[1:], func(p status.Pod) bool { return moves(p.DeadNode) })
+	staying := namesOf(pods[1:], func(p status.Pod) bool { return !moves(p.DeadNode) })
+	doubled := namesOf(pods[1:], func(p status.Pod) bool { return p.DeadNode.SecondWriter })
+	needPower := namesOf(pods, func(p status.Pod) bool { return moves(p.DeadNode) && p.PowerLoss.Result != "" && !moves(p.PowerLoss) })
+
 	d.Say("This is a real failure for all pods of that node. Press Ctrl-C to do without it.")
 	if len(moving) > 0 {
 		d.Say("Also moved: %s.", text.Names(moving))
@@ -35,19 +32,34 @@ func (d *drill) askForCut(pods []status.Pod) {
 	if slices.ContainsFunc(pods[1:], func(p status.Pod) bool { return p.DeadNode.Unproven }) {
 		d.Say("Their fence has not passed its test. If it does not hold, two nodes may write their volumes. Run fence test first.")
 	}
+	if len(doubled) > 0 {
+		d.Say("Do not only unplug the network: %s could then get a second writer.", text.Names(doubled))
+	}
 	if writer.DeadNode.Way == status.PowerFence {
 		d.Say("ha-sidecar will switch the machine off.")
 	}
 
 	d.Say("")
-	d.Say("Now cut machine %s, and leave it so until the verdict. Either:", d.seen.from)
-	d.Say("  - unplug its network, which leaves the old pod running for the fence to stop")
-	d.Say("  - or crash it from a shell there: echo o | sudo tee /proc/sysrq-trigger")
-	if writer.PowerLoss.Result == "" || moves(writer.PowerLoss) {
-		d.Say("  - or pull its power cord")
+	d.Say("Now cut machine %s, and leave it so until the verdict. Do one of these:", d.seen.from)
+	if len(doubled) == 0 {
+		d.Say("  - unplug its network, which leaves the old pod running for the fence to stop")
+	}
+	d.Say("  - switch it off from a shell there: echo o | sudo tee /proc/sysrq-trigger")
+	d.Say("  - switch it off at once at its BMC or hypervisor, without a shutdown")
+	if len(needPower) == 0 {
+		d.Say("  - pull its power cord")
 	}
 	d.Say("After each of these, you need a way to bring it back without its network.")
 	d.Say("")
+}
+
+func namesOf(pods []status.Pod, matches func(status.Pod) bool) (names []string) {
+	for _, p := range pods {
+		if matches(p) {
+			names = append(names, p.Namespace+"/"+p.Name)
+		}
+	}
+	return names
 }
 
 // describe says that a stage has begun.

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
@@ -26,18 +26,16 @@ const (
 
 // servers are the cluster's API servers. The one of the user's kubeconfig may be on the machine that she cuts.
 type servers struct {
-	// clients begin with that of the kubeconfig, whose host is ownHost.
+	// clients begin with that of the kubeconfig.
 	clients []kubernetes.Interface
-	ownHost string
 	current int
+	// ownHosts has the host of the kubeconfig, and the addresses of the computer that runs the command.
+	ownHosts sets.Set[string]
 }
 
 // findServers does without the others if the user may not read their addresses.
 func findServers(ctx context.Context, client kubernetes.Interface, config *rest.Config) *servers {
-	s := &servers{clients: []kubernetes.Interface{client}}
-	if own, _, err := rest.DefaultServerUrlFor(config); err == nil {
-		s.ownHost = own.Hostname()
-	}
+	s := &servers{clients: []kubernetes.Interface{client}, ownHosts: listOwnHosts(config)}
 
 	// From the user's network, such an address may be a stranger's. Only a certificate keeps her credentials from it.
 	slice, err := client.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).Get(ctx, "kubernetes", metav1.GetOptions{})
@@ -57,12 +55,22 @@ func findServers(ctx context.Context, client kubernetes.Interface, config *rest.
 	return s
 }
 
-func (s *servers) client() kubernetes.Interface { return s.clients[s.current] }
+// listOwnHosts leaves out what it cannot find, since the list only helps to choose a node.
+func listOwnHosts(config *rest.Config) sets.Set[string] {
+	hosts := sets.New[string]()
+	if server, _, err := rest.DefaultServerUrlFor(config); err == nil {
+		hosts.Insert(strings.ToLower(server.Hostname()))
+	}
 
-// isOwnAt reports whether the kubeconfig names the node.
-func (s *servers) isOwnAt(node *v1.Node) bool {
-	return slices.ContainsFunc(node.Status.Addresses, func(a v1.NodeAddress) bool { return strings.EqualFold(a.Address, s.ownHost) })
+	addresses, _ := net.InterfaceAddrs()
+	for _, address := range addresses {
+		ip, _, _ := strings.Cut(address.String(), "/")
+		hosts.Insert(ip)
+	}
+	return hosts
 }
+
+func (s *servers) client() kubernetes.Interface { return s.clients[s.current] }
 
 // try makes a request. If the server does not answer it, the next request goes to the next server.
 func (s *servers) try(ctx context.Context, request func(context.Context, kubernetes.Interface) error) error {

@@ -82,14 +82,23 @@ func judge(e evidence, stopped error) (status.Verdict, string) {
 		return status.DrillInconclusive, "node " + e.from + " was back before the pod was moved; keep the machine cut until the verdict"
 	case timedOut && timeout.stage == waitingForCut:
 		return status.DrillInconclusive, fmt.Sprintf("nobody has cut machine %s within %v", e.from, timeout.after)
+	case timedOut && !e.wasCut && e.move.From == "" && timeout.stage != waitingForServer:
+		return status.DrillInconclusive, "the pod was deleted before its machine was cut, and " + stopped.Error()
 	case timedOut && timeout.stage != waitingForServer:
 		return status.DrillFailed, "the pod is not back: " + stopped.Error()
 	case !e.hasWatched():
 		return status.DrillInconclusive, fmt.Sprint(stopped)
 	case e.move.From != e.from:
 		return status.DrillInconclusive, "the pod was replaced, but ha-sidecar has not moved it; a drain or a deleted pod is no failure of a machine"
+	case e.move.Failure != status.DeadNode, e.to == e.from:
+		return status.DrillInconclusive, "the pod was replaced, but it has not left a dead machine; cut the machine, and not only its path to the storage"
 	}
-	return status.DrillPassed, fmt.Sprintf("the pod moved from %s to %s. All %d writes that were seen synced are there, and %[1]s wrote nothing after the move", e.from, e.to, e.synced)
+
+	why := fmt.Sprintf("the pod moved from %s to %s. All %d writes that were seen synced are there, and %[1]s wrote nothing after the move", e.from, e.to, e.synced)
+	if e.move.Way == status.MachineOff {
+		why += ". The machine was known to be off, so no fence was used"
+	}
+	return status.DrillPassed, why
 }
 
 func (d *drill) judge(stopped error) status.Drill {

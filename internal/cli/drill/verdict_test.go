@@ -30,6 +30,10 @@ func TestVerdict(t *testing.T) {
 		"the pod stays":                 {noSuccessor, waited(waitingForMove), status.DrillFailed, "waited 1m0s for the pod to be moved"},
 		"no successor starts":           {noSuccessor, waited(waitingForSuccessor), status.DrillFailed, "the successor to start"},
 		"a drain has replaced the pod":  {func(e *evidence) { e.move = status.PastMove{} }, nil, status.DrillInconclusive, "has not moved it"},
+		"only the volume was lost":      {func(e *evidence) { e.move.Failure = status.LostPath }, nil, status.DrillInconclusive, "not left a dead machine"},
+		"the pod is on its old node":    {func(e *evidence) { e.to = e.from }, nil, status.DrillInconclusive, "not left a dead machine"},
+		"the machine was declared off":  {func(e *evidence) { e.move.Way = status.MachineOff }, nil, status.DrillPassed, "no fence was used"},
+		"the StatefulSet was deleted":   {func(e *evidence) { *e = evidence{from: "n1"} }, waited(waitingForSuccessor), status.DrillInconclusive, "before its machine was cut"},
 		"a late write after a drain":    {func(e *evidence) { e.move.From = ""; e.successor.Found.Last++ }, nil, status.DrillFailed, "two nodes"},
 		"the watch was too short":       {func(e *evidence) { e.successor.Found.Reads-- }, waited(waitingForServer), status.DrillInconclusive, "an API server"},
 		"nobody cuts":                   {func(e *evidence) { e.successor, e.wasCut = nil, false }, waited(waitingForCut), status.DrillInconclusive, "nobody has cut machine n1"},
@@ -37,7 +41,7 @@ func TestVerdict(t *testing.T) {
 		"the machine reboots at once":   {func(e *evidence) { e.successor, e.restarted = nil, true }, nil, status.DrillInconclusive, "keep the machine cut"},
 	} {
 		e := evidence{
-			from: "n1", to: "n2", synced: 50, asked: true, wasCut: true, move: status.PastMove{From: "n1"}, knowsMove: true,
+			from: "n1", to: "n2", synced: 50, asked: true, wasCut: true, move: status.PastMove{From: "n1", Failure: status.DeadNode}, knowsMove: true,
 			successor: &testpod.Line{Wrote: testpod.Report{Begun: 100, Succeeded: 100}, Found: &testpod.Found{First: 52, Last: 52, Reads: readsToWatch}},
 		}
 		c.edit(&e)

@@ -25,7 +25,7 @@ func (t *test) prepare(ctx context.Context) error {
 		}
 	}
 
-	if err := scratch.CheckNoFreeVolume(ctx, t.client, t.class.Name, t.Size.Quantity); err != nil {
+	if err := cmp.Or(scratch.CheckOwnDirectory(t.class), scratch.CheckNoFreeVolume(ctx, t.client, t.class.Name, t.Size.Quantity)); err != nil {
 		return err
 	}
 	return t.UseImageOf(t.installed)

@@ -5,8 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
+
+	storagev1 "k8s.io/api/storage/v1"
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -24,12 +28,41 @@ import (
 // provisionGrace lets a volume that is being created appear, which a class with Retain would otherwise keep.
 const provisionGrace = 30 * time.Second
 
+// keptAnnotation marks a scratch volume that was not empty.
+const keptAnnotation = "scratch.ha-sidecar.io/not-empty"
+
 var errExists = errors.New("it still exists")
 
 // Claim is a scratch claim, which may not exist yet, or no longer. Its name is new in each run.
 type Claim struct {
 	Client          kubernetes.Interface
 	Namespace, Name string
+}
+
+// directoryParameters are those by which the drivers of shares let a class choose a volume's directory, in lower case.
+var directoryParameters = []string{"subdir", "pathpattern", "subpathpattern", "sharename", "foldername", "containername"}
+
+// ownName matches the placeholders for the name of a claim or of its volume.
+var ownName = regexp.MustCompile(`(?i)\bpvc?\.(metadata\.)?name\b`)
+
+// CheckOwnDirectory fails if a new claim could get a directory that has the data of other claims. The deletion of the
+// scratch volume would delete those (ADR 27).
+func CheckOwnDirectory(class *storagev1.StorageClass) error {
+	var chosen []string
+	for key, value := range class.Parameters {
+		if !slices.Contains(directoryParameters, strings.ToLower(key)) || value == "" {
+			continue
+		}
+		if ownName.MatchString(value) {
+			return nil
+		}
+		chosen = append(chosen, key)
+	}
+
+	if len(chosen) > 0 {
+		return fmt.Errorf("the parameter %s of StorageClass %s could give the scratch claim the directory of other claims, which its cleanup would delete; use a copy of the class without that parameter", slices.Min(chosen), class.Name)
+	}
+	return nil
 }
 
 // CheckNoFreeVolume fails if Kubernetes could bind a new claim to a volume that exists.
@@ -73,7 +106,21 @@ func wasProvisionedForItsClaim(pv *v1.PersistentVolume) bool {
 	return metav1.HasAnnotation(pv.ObjectMeta, volumehelpers.AnnDynamicallyProvisioned) && !metav1.HasAnnotation(pv.ObjectMeta, volumehelpers.AnnBoundByController)
 }
 
-// Remove deletes the claim, and waits until the driver has deleted its volume.
+// KeepVolume makes sure that no cleanup deletes the claim's volume, on which data of others was found. It returns its name.
+func (c Claim) KeepVolume(ctx context.Context) (string, error) {
+	pv, err := c.FindVolume(ctx)
+	if pv == nil {
+		return "", cmp.Or(err, errors.New("the claim has no volume"))
+	}
+
+	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"true"}},"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`, keptAnnotation)
+	if _, err := c.Client.CoreV1().PersistentVolumes().Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		return "", fmt.Errorf("setting the reclaim policy of PersistentVolume %s: %w", pv.Name, err)
+	}
+	return pv.Name, nil
+}
+
+// Remove deletes the claim, and waits until the driver has deleted its volume, unless that is to be kept.
 func (c Claim) Remove(ctx context.Context, progress statuscmd.Progress) error {
 	claims := c.Client.CoreV1().PersistentVolumeClaims(c.Namespace)
 	volumes := c.Client.CoreV1().PersistentVolumes()
@@ -91,7 +138,8 @@ func (c Claim) Remove(ctx context.Context, progress statuscmd.Progress) error {
 	if err != nil {
 		return err
 	}
-	if pv != nil && pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
+	isKept := pv != nil && metav1.HasAnnotation(pv.ObjectMeta, keptAnnotation)
+	if pv != nil && !isKept && pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
 		patch := fmt.Appendf(nil, `{"metadata":{"uid":%q},"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`, pv.UID)
 		if _, err := volumes.Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 			return fmt.Errorf("setting the reclaim policy of PersistentVolume %s: %w", pv.Name, err)
@@ -99,7 +147,7 @@ func (c Claim) Remove(ctx context.Context, progress statuscmd.Progress) error {
 	}
 
 	err = progress.Await(ctx, "claim "+c.Name+" to be deleted", func() error { return Gone(claims.Delete(ctx, c.Name, metav1.DeleteOptions{})) })
-	if err != nil || pv == nil {
+	if err != nil || pv == nil || isKept {
 		return err
 	}
 	return progress.Await(ctx, "the driver to delete PersistentVolume "+pv.Name, func() error {

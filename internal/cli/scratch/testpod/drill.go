@@ -8,6 +8,8 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path/filepath"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/util/wait"
 )
@@ -21,6 +23,8 @@ type Line struct {
 	Wrote Report `json:"wrote"`
 	// Found is nil in the pod that has created the file.
 	Found *Found `json:"found,omitempty"`
+	// Foreign names a file of someone else on a volume that should be empty. The pod then writes nothing.
+	Foreign string `json:"foreign,omitempty"`
 }
 
 // Found is what a successor reads in its predecessor's file.
@@ -41,6 +45,10 @@ func RunDrill(ctx context.Context, path string, out io.Writer) error {
 		found = &Found{}
 		found.read(path)
 		own += successorSuffix + rand.Text()
+	} else if name := findForeign(filepath.Dir(path)); name != "" {
+		err := json.NewEncoder(out).Encode(Line{Foreign: name})
+		<-ctx.Done()
+		return err
 	}
 
 	w, err := startWriter(ctx, own)
@@ -69,4 +77,15 @@ func (f *Found) read(path string) {
 	}
 	f.Last = max(f.Last, number)
 	f.Reads++
+}
+
+// findForeign passes over what filesystems and NAS put into each new volume, such as .snapshot and #recycle.
+func findForeign(dir string) string {
+	entries, _ := os.ReadDir(dir) // the writer reports a directory that cannot be used
+	for _, entry := range entries {
+		if name := entry.Name(); name != "lost+found" && !strings.ContainsAny(name[:1], ".#@") {
+			return name
+		}
+	}
+	return ""
 }

@@ -81,3 +81,18 @@ func TestSuccessorReportsADamagedFile(t *testing.T) {
 		t.Errorf("the successor finds %+v", got.Found)
 	}
 }
+
+func TestVolumeWithAFileOfOthersIsNotWritten(t *testing.T) {
+	for name, want := range map[string]string{"orders": "orders", "lost+found": "", ".snapshot": "", "#recycle": ""} {
+		path := filepath.Join(t.TempDir(), "file")
+		if err := os.Mkdir(filepath.Join(filepath.Dir(path), name), 0o700); err != nil {
+			t.Fatal(err)
+		}
+
+		got := startDrillPod(t, path).await(t, func(Line) bool { return true })
+
+		if _, err := os.Stat(path); got.Foreign != want || (err == nil) != (want == "") {
+			t.Errorf("beside %s, the pod logs %+v; its file: %v", name, got, err)
+		}
+	}
+}
