@@ -160,7 +160,7 @@ func (d deps) neededRights(enabled []string, c *controllers) []permissions.Need 
 	}
 
 	if d.keepsHistory(c) {
-		needs = append(needs, permissions.Need{Purpose: "keeping the history of outages", Rights: permissions.History(leaseName(ownLease, d.drivers.Name()))})
+		needs = append(needs, permissions.Need{Purpose: "keeping the history of outages", Rights: permissions.History(leaseName(ownLease, d.drivers.Name())), Optional: true})
 	}
 
 	moving := permissions.Need{Purpose: "moving pods", Rights: permissions.Moving, ForMoves: d.opts.enforces()}

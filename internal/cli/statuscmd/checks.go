@@ -18,9 +18,15 @@ import (
 
 // listChecks returns the lines of the overview. What holds for several installations is listed once.
 func (sc screen) listChecks(s status.Status) (checks []check) {
+	// A spare node that is down changes no verdict.
+	colorOfFailure := red
+	if exitCode(s, sc.about) == 0 {
+		colorOfFailure = yellow
+	}
+
 	var ofInstances []check
 	for _, in := range s.Instances {
-		ofInstances = append(ofInstances, sc.checkInstance(in)...)
+		ofInstances = append(ofInstances, sc.checkInstance(in, colorOfFailure)...)
 	}
 
 	for _, c := range slices.Concat(ofInstances, sc.checkForecasts(s), sc.checkBlocked(s), sc.checkMoves(s), checkProblems(s), sc.checkLastMove(s)) {
@@ -31,7 +37,7 @@ func (sc screen) listChecks(s status.Status) (checks []check) {
 	return checks
 }
 
-func (sc screen) checkInstance(in status.Instance) []check {
+func (sc screen) checkInstance(in status.Instance, colorOfFailure style) []check {
 	name := "ha-sidecar beside " + in.Name
 	if in.Name == volume.ClusterName {
 		name = "ha-sidecar cluster"
@@ -62,7 +68,7 @@ func (sc screen) checkInstance(in status.Instance) []check {
 	case in.SurveyedAt.IsZero():
 		return []check{settings, {yellow, "The pods are not counted yet; ask again in a few seconds"}}
 	}
-	return slices.Concat([]check{settings}, sc.checkNodes(in))
+	return slices.Concat([]check{settings}, sc.checkNodes(in, colorOfFailure))
 }
 
 // describeNodeFailure words a value of --node-failure.
@@ -74,11 +80,11 @@ func describeNodeFailure(value string) string {
 	return "after " + after + " of silence (nodeFailure=" + value + ")"
 }
 
-func (sc screen) checkNodes(in status.Instance) (checks []check) {
+func (sc screen) checkNodes(in status.Instance, colorOfFailure style) (checks []check) {
 	if in.NodeFailure != "" {
 		checks = append(checks, check{green, "A node counts as dead " + describeNodeFailure(in.NodeFailure)})
 	}
-	checks = append(checks, sc.checkLimit(in))
+	checks = append(checks, sc.checkLimit(in, colorOfFailure))
 
 	// A node that is down is held, and has no monitor, as a matter of course.
 	up := slices.DeleteFunc(slices.Clone(in.Nodes), func(n status.Node) bool { return !n.NotReadySince.IsZero() })
@@ -111,7 +117,7 @@ const staleSurveyAfter = time.Minute
 
 // checkLimit says which nodes fail, or else how many may. While one fails, only the forecasts know what a further failure
 // would do.
-func (sc screen) checkLimit(in status.Instance) check {
+func (sc screen) checkLimit(in status.Instance, colorOfFailure style) check {
 	b := in.Breaker
 	down := listDownNodes(status.Status{Instances: []status.Instance{in}})
 	failing := sc.names(sets.List(sets.New(slices.Concat(b.Failing, b.Excluded, down)...)))
@@ -122,7 +128,7 @@ func (sc screen) checkLimit(in status.Instance) check {
 	case b.State == status.BreakerHalfOpen:
 		return check{red, "The circuit breaker is half-open, and allows only trial moves. Failing: " + cmp.Or(failing, "none")}
 	case failing != "":
-		return check{red, "Failing: " + failing}
+		return check{colorOfFailure, "Failing: " + failing}
 	case b.Limit < 0:
 		return check{green, "No node fails; the circuit breaker is off"}
 	}

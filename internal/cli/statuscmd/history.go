@@ -167,8 +167,7 @@ func (o *options) readHistory(ctx context.Context, namespace string) (outages []
 		}
 	}
 
-	slices.SortFunc(outages, history.Compare)
-	return outages, nil
+	return history.Join(outages), nil
 }
 
 // hasMovedPod reports whether the history shows a failover that has worked. A drill leaves no other trace.

@@ -12,7 +12,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// outcomeShownFor is how long the screen ends in the outcome of a move. That lasts longer while its node is down.
+// outcomeShownFor is how long the screen ends in the outcome of a move. Later, its pods may be elsewhere.
 const outcomeShownFor = 10 * time.Minute
 
 // listPastMoves returns the moves of all installations, the newest first.
@@ -39,9 +39,8 @@ func listDownNodes(s status.Status) []string {
 
 // describeOutcome says where the pods of the recent moves run, or returns "" if there were none.
 func (sc screen) describeOutcome(s status.Status) string {
-	down := listDownNodes(s)
 	moves := slices.DeleteFunc(listPastMoves(s), func(m status.PastMove) bool {
-		isRecent := sc.now.Sub(m.Ended) < outcomeShownFor || slices.Contains(down, m.From)
+		isRecent := sc.now.Sub(m.Ended) < outcomeShownFor
 		return !isRecent || m.Recovered.IsZero() || m.Unwanted
 	})
 	if len(moves) == 0 {

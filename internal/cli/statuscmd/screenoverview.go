@@ -100,6 +100,8 @@ func (sc screen) wordVerdict(s status.Status) string {
 		return "Down now in other namespaces (add -A): " + Count(s.DownElsewhere, "pod") + "."
 	case len(s.Pods) == 0 && !allSurveyed(s):
 		return "It is not known which pods are protected."
+	case len(s.Pods) == 0 && exitCode(s, sc.about) != 0:
+		return "There is no stateful pod" + where + ", but there is a problem."
 	case len(s.Pods) == 0:
 		return "There is no stateful pod" + where + "."
 	case len(listDownNodes(s)) > 0 && atRisk > 0:

@@ -31,6 +31,6 @@ func TestNodeThatIsOffIsNamedAndCounted(t *testing.T) {
 	r.Instance.Nodes = []status.Node{{Name: "worker-3", NotReadySince: now.Add(-13 * time.Hour)}}
 	newFixture(t).install(r)
 
-	run(t, "status").want(t, 0, "Failing: worker-3", "!pods move while")
+	run(t, "status").want(t, 0, "power ! Failing: worker-3", "!pods move while")
 	run(t, "status -o wide").want(t, 0, "1 of 3 nodes down (worker-3); 0 of the other 2 failing", "Not Ready: worker-3 for 13h")
 }

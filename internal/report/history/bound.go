@@ -21,25 +21,25 @@ func bounded(all []*status.PastOutage) []status.PastOutage {
 
 	var candidates []ranked
 	counts := map[string]int{}
-	slices.SortFunc(all, func(a, b *status.PastOutage) int { return Compare(*b, *a) })
+	slices.SortFunc(all, func(a, b *status.PastOutage) int { return compare(*b, *a) })
 	for _, e := range all {
 		candidates = append(candidates, ranked{*e, counts[e.Namespace]})
 		counts[e.Namespace]++
 	}
 	slices.SortFunc(candidates, func(a, b ranked) int {
-		return cmp.Or(cmp.Compare(a.newer, b.newer), Compare(b.PastOutage, a.PastOutage))
+		return cmp.Or(cmp.Compare(a.newer, b.newer), compare(b.PastOutage, a.PastOutage))
 	})
 
 	var kept []status.PastOutage
 	for _, c := range candidates[:min(len(candidates), MaxOutages)] {
 		kept = append(kept, c.PastOutage)
 	}
-	slices.SortFunc(kept, Compare)
+	slices.SortFunc(kept, compare)
 	return kept
 }
 
-// Compare orders outages by their start. The names decide between those of one second, so that all leaders keep the same.
-func Compare(a, b status.PastOutage) int {
+// compare orders outages by their start. The names decide between those of one second, so that all leaders keep the same.
+func compare(a, b status.PastOutage) int {
 	return cmp.Or(
 		a.Failed.Compare(b.Failed), cmp.Compare(a.Namespace, b.Namespace), slices.Compare(a.Claims, b.Claims),
 		cmp.Compare(a.Pod, b.Pod), cmp.Compare(a.From, b.From),

@@ -27,8 +27,10 @@ const (
 
 // Observation is what a leader knows at one moment.
 type Observation struct {
-	Now  time.Time
-	Down []status.Outage
+	Now time.Time
+	// previous is the Now of this leader's observation before, or zero.
+	previous time.Time
+	Down     []status.Outage
 	// Moves are the recent ones, with their claims.
 	Moves []status.PastMove
 	// ReadySince returns when a pod with one of some claims last became Ready, or zero.
@@ -142,7 +144,7 @@ func isOfMove(e *status.PastOutage, m status.PastMove) bool {
 	}
 
 	// Each volume of a pod has a record of its own, and a new leader dates a move that it finishes anew.
-	overlaps := !e.Began.After(m.Ended) && m.Began.Before(e.Ended)
+	overlaps := !e.Began.After(m.Ended) && (e.Ended.IsZero() || m.Began.Before(e.Ended))
 	return overlaps || e.Began.Equal(stamp(m.Began))
 }
 
@@ -197,10 +199,33 @@ func isWorthKeeping(o status.Outage) bool {
 
 // findEnd dates the end of an outage that is over. The pod knows it better than a leader that may have been away.
 func findEnd(e *status.PastOutage, seen Observation) time.Time {
-	if ready := seen.ReadySince(e.Namespace, e.Claims); ready.After(e.Failed) && ready.Before(seen.Now) {
+	stillDown := move.Latest(e.Failed, seen.previous.Add(-resumesWithin))
+	if ready := seen.ReadySince(e.Namespace, e.Claims); ready.After(stillDown) && ready.Before(seen.Now) {
 		return stamp(ready)
 	}
 	return stamp(seen.Now)
+}
+
+// Join returns the outages of several installations, the oldest first. Each of them records a pod that has its volumes.
+func Join(outages []status.PastOutage) (joined []status.PastOutage) {
+	all := &entries{positions: map[string][]int{}}
+	for _, next := range slices.SortedFunc(slices.Values(outages), compare) {
+		e := all.find(keysOf(next.Namespace, next.Pod, next.Claims), func(e *status.PastOutage) bool {
+			return e.From == next.From && (e.Ended.IsZero() || next.Failed.Before(e.Ended))
+		})
+
+		switch {
+		case e == nil:
+			all.add(next)
+		case e.Way == "" && next.Way != "": // the one that has moved the pod knows more
+			*e = next
+		}
+	}
+
+	for _, e := range all.list {
+		joined = append(joined, *e)
+	}
+	return joined
 }
 
 // stamp returns a time as it is stored.

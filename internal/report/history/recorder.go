@@ -74,6 +74,7 @@ func (r *Recorder) record(ctx context.Context) error {
 	if !complete {
 		return nil // An outage that this leader has yet to find would seem to have ended.
 	}
+	seen.previous = r.observedAt
 	r.observedAt = seen.Now
 	r.outages = merge(r.outages, seen)
 

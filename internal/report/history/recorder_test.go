@@ -146,3 +146,46 @@ func TestHistoryThatCannotBeReadIsKept(t *testing.T) {
 		})
 	}
 }
+
+func TestVolumesThatLeaveOneAfterAnotherAreOneOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		api, failed := fakeapi.New(), time.Now().Add(-2*time.Minute)
+		slow, quick := aMove("shop", "db-0", failed), aMove("shop", "db-0", failed)
+		quick.Claims, quick.Began = []string{"shop/wal"}, slow.Began.Add(2*time.Second)
+		slow.Recovered, quick.Recovered = time.Time{}, time.Time{}
+		down := []status.Outage{{Namespace: "shop", Name: "db-0", Claims: []string{"data-db-0", "wal"}, Node: "n1", Failure: status.DeadNode, Since: failed, Step: status.Fencing}}
+
+		for _, moves := range [][]status.PastMove{nil, {quick}, {slow, quick}} {
+			lead(t, api, time.Minute, func(time.Duration) Observation { return Observation{Down: down, Moves: moves} })
+		}
+
+		if got := stored(t, api); len(got) != 1 {
+			t.Errorf("the history has %+v", got)
+		}
+	})
+}
+
+func TestOutageEndsNoSoonerThanItWasLastSeen(t *testing.T) {
+	failed := time.Unix(0, 0)
+	last := failed.Add(8 * time.Hour)
+	open := []status.PastOutage{{Namespace: "shop", Pod: "db-0", Failed: failed}}
+
+	got := merge(open, Observation{Now: last.Add(interval), previous: last, ReadySince: func(string, []string) time.Time { return failed.Add(time.Minute) }})
+
+	if got[0].Ended.Before(last) {
+		t.Errorf("the outage has ended at %v", got[0].Ended)
+	}
+}
+
+func TestOutageThatTwoInstallationsRecordIsListedOnce(t *testing.T) {
+	at := func(second int64) time.Time { return time.Unix(second, 0) }
+	entry := func(way status.Way, failed, ended int64) status.PastOutage {
+		return status.PastOutage{Namespace: "shop", Pod: "db-0", Claims: []string{"data", "wal"}, From: "n1", Way: way, Failed: at(failed), Ended: at(ended)}
+	}
+
+	got := Join([]status.PastOutage{entry("", 10, 70), entry(status.Fence, 11, 70), entry(status.Fence, 70, 130)})
+
+	if len(got) != 2 || got[0].Way != status.Fence || !got[1].Failed.Equal(at(70)) {
+		t.Errorf("the outages are %+v", got)
+	}
+}

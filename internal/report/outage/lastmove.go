@@ -57,14 +57,17 @@ func (t *Tracker) MovedLastHour() (n int) {
 	return n
 }
 
-// openRecords returns the records of moves whose recovery is not recorded yet. It leaves out the old records of
-// versions that never recorded one.
+// isAbandoned is true for the old record of a version that never recorded a recovery.
+func (t *Tracker) isAbandoned(m status.PastMove) bool {
+	return m.Failed.IsZero() && t.cfg.Clock.Since(m.Ended) > successorWithin
+}
+
+// openRecords returns the records of moves whose recovery is not recorded yet.
 func (t *Tracker) openRecords() map[*v1.PersistentVolume]status.PastMove {
 	open := map[*v1.PersistentVolume]status.PastMove{}
 	for _, pv := range t.recorded(openRecord) {
 		m, _ := move.LastMoveOf(pv)
-		abandoned := m.Failed.IsZero() && t.cfg.Clock.Since(m.Ended) > successorWithin
-		if !abandoned && t.keepsRecordOf(pv) {
+		if !t.isAbandoned(m) && t.keepsRecordOf(pv) {
 			open[pv] = m
 		}
 	}
@@ -148,18 +151,30 @@ func (t *Tracker) ofMovedPod(f failure, m status.PastMove, key, claim string) ou
 }
 
 // recordInterruptedMoves writes the record of each eviction whose leader has ended before it could. Nothing else would
-// connect a successor that is not Ready to the failure.
+// connect the successor to the failure.
 func (t *Tracker) recordInterruptedMoves(ctx context.Context) (err error) {
 	for _, v := range t.cfg.Health.Verdicts() {
 		if v.Reason != volume.ReasonNodeHeld || !t.cfg.MayWrite() {
 			continue
 		}
 
-		m := status.PastMove{Began: v.Since.UTC(), Ended: t.cfg.Clock.Now().UTC(), Failure: status.LostPath, Way: status.Eviction, From: v.Key.Node}
-		for _, pod := range t.cfg.Failover.PodsUsing(v.Key.Handle) {
-			isSuccessor := pod.Spec.NodeName != m.From && !pod.CreationTimestamp.Time.Before(m.Began) && podstate.WasNeverReady(pod)
+		m := status.PastMove{Began: v.Since.UTC(), Failure: status.LostPath, Way: status.Eviction, From: v.Key.Node}
+		users := t.cfg.Failover.PodsUsing(v.Key.Handle)
+		hasLeft := !slices.ContainsFunc(users, func(pod *v1.Pod) bool { return pod.Spec.NodeName == m.From && !kube.Finished(pod) })
+		for _, pod := range users {
+			// While the old pod is there, one that works may come from a scale-up.
+			isNew := pod.Spec.NodeName != m.From && !pod.CreationTimestamp.Time.Before(m.Began)
+			switch {
+			case isNew && podstate.WasNeverReady(pod):
+				m.Ended = t.cfg.Clock.Now().UTC()
+			case isNew && hasLeft:
+				m.Ended = move.Latest(pod.CreationTimestamp.Time, move.ReadyChangedAt(pod)).UTC()
+			default:
+				continue
+			}
+
 			for _, pv := range t.ourVolumesOf(pod) {
-				if last, _ := move.LastMoveOf(pv); isSuccessor && last.Ended.Before(m.Began) {
+				if last, _ := move.LastMoveOf(pv); last.Ended.Before(m.Began) {
 					err = errors.Join(err, t.writeRecord(ctx, pv, m))
 				}
 			}

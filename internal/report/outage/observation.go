@@ -10,6 +10,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/history"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/podstate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 // completedWithin is how long after its end the record of a move usually still changes. A later recovery shows as the end
@@ -24,15 +26,41 @@ func (t *Tracker) Observe(since time.Time) (_ history.Observation, complete bool
 	}
 
 	seen := history.Observation{Now: t.cfg.Clock.Now(), Down: *down, ReadySince: t.readySince}
+	var named []status.PastMove
 	for _, pv := range t.recordedSince(since) {
-		if m, ok := move.LastMoveOf(pv); ok && pv.Spec.ClaimRef != nil && t.isOurs(pv) && m.Ended.After(since.Add(-completedWithin)) {
-			m.Claims = []string{kube.ClaimOf(pv).String()}
-			seen.Moves = append(seen.Moves, m)
+		m, ok := move.LastMoveOf(pv)
+		if !ok || pv.Spec.ClaimRef == nil || !t.isOurs(pv) || t.isAbandoned(m) || !m.Ended.After(since.Add(-completedWithin)) {
+			continue
+		}
+
+		m.Claims = []string{kube.ClaimOf(pv).String()}
+		if len(m.Pods) > 0 {
+			named = append(named, m)
+		} else {
+			seen.Moves = append(seen.Moves, t.withUserOf(pv, m))
 		}
 	}
 
-	seen.Moves = move.JoinPastMoves(seen.Moves)
+	seen.Moves = append(seen.Moves, move.JoinPastMoves(named)...)
 	return seen, true
+}
+
+// withUserOf completes a record that names no pod. The volume's present user has the same claims, and if it is a member of
+// a StatefulSet, the same name.
+func (t *Tracker) withUserOf(pv *v1.PersistentVolume, m status.PastMove) status.PastMove {
+	users := t.usersOf(pv)
+	if len(users) != 1 {
+		return m
+	}
+
+	m.Claims = nil
+	for _, claim := range podstate.ClaimNames(users[0]) {
+		m.Claims = append(m.Claims, users[0].Namespace+"/"+claim)
+	}
+	if move.IsOwnedBy(users[0], "StatefulSet") {
+		m.Pods = []string{move.PodName(users[0])}
+	}
+	return m
 }
 
 // recordedSince returns at least the volumes whose last move has ended within completedWithin before a time, or after it.

@@ -47,6 +47,8 @@ type Need struct {
 	Rights  []Right
 	// ForMoves is true if no pod is protected without the rights.
 	ForMoves bool
+	// Optional is true if a missing right is only a warning.
+	Optional bool
 	// Remedy is what a user does about a missing right. If it is empty, Upgrade is used.
 	Remedy string
 }
@@ -71,7 +73,7 @@ func Check(ctx context.Context, client kubernetes.Interface, namespace string, n
 		if len(missing) > 0 {
 			denials = append(denials, Denial{stops: stops, Problem: status.Problem{
 				Code: status.MissingPermission, Message: fmt.Sprintf("ha-sidecar may not %s (for %s)", describe(missing), need.Purpose),
-				Remedy: cmp.Or(need.Remedy, Upgrade),
+				Remedy: cmp.Or(need.Remedy, Upgrade), Warning: need.Optional,
 			}})
 		}
 	}

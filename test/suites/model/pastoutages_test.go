@@ -3,6 +3,7 @@ package model
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -170,4 +171,34 @@ func TestQuietClusterWritesNoHistory(t *testing.T) {
 			t.Errorf("a rollout and a blip are recorded as %+v", got)
 		}
 	})
+}
+
+func TestEvictionThatTwoLeadersShareIsRecordedOnce(t *testing.T) {
+	for _, c := range [][2]time.Duration{{2, 1}, {2, 15}, {9, 1}, {9, 5}, {9, 15}} {
+		killedAfter, leaderless := c[0]*time.Second, c[1]*time.Second
+		t.Run(fmt.Sprint(killedAfter, leaderless), func(t *testing.T) {
+			play(t, onNAS(3, func(w *world) {
+				w.addWorkload("files-1", "n0", filesDriver)
+				w.addFileUser("notes", "n0")
+			}), func(w *world) {
+				w.spreadRenewals()
+				w.do(func() {
+					w.stopTakes = 10 * time.Second
+					w.loseHandles()
+				})
+				w.await("both pods stop", 2*time.Minute, func() bool { return w.evictions >= 2 })
+				w.run(killedAfter)
+				w.do(func() { w.kill(leaderless) })
+				w.run(10 * time.Minute)
+
+				got := w.pastOutages()
+				isWrong := func(e status.PastOutage) bool {
+					return e.Way != status.Eviction || e.From != "n0" || e.To == "" || e.Ended.IsZero() || e.Ended.Sub(e.Failed) > time.Minute
+				}
+				if len(got) != 2 || slices.ContainsFunc(got, isWrong) {
+					t.Errorf("the history has %+v", got)
+				}
+			})
+		})
+	}
 }
