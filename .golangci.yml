@@ -176,9 +176,9 @@ linters:
       - {path: '^internal/(election/(leader|attachers)/|election/coverage/leases\.go|report/dependency/networkfence\.go|fence/detachfence/leadership\.go|cli/initcmd/cluster\.go|cli/statuscmd/discover\.go)', linters: [forbidigo], text: RenewTime}
       # Only move decides about an opt-out and a shared disk. The others name, check or set an annotation, or sort volumes for a proof.
       - {path: '^(internal/moving/move|test)/|_test\.go$', linters: [forbidigo], text: ask move.Reader}
-      - {path: '^(internal/controller/failover/handlers|internal/report/(survey/annotations|dependency/drivers)|internal/cli/fencetest/(cleanup|scratch)|internal/fence/classfence/sort)\.go$', linters: [forbidigo], text: ask move.Reader}
-      # These two need the reason why a pod is not covered.
-      - {path: '^(internal/moving/move/|internal/plan/podview\.go|internal/cli/confirmoff/preview\.go)|_test\.go$', linters: [forbidigo], text: ask Covers}
+      - {path: '^(internal/controller/failover/handlers|internal/report/(survey/annotations|dependency/drivers)|internal/cli/(fencetest/(cleanup|scratch)|drill/workload)|internal/fence/classfence/sort)\.go$', linters: [forbidigo], text: ask move.Reader}
+      # These three need the reason why a pod is not covered.
+      - {path: '^(internal/moving/move/|internal/plan/podview\.go|internal/cli/confirmoff/preview\.go|internal/report/outage/down\.go)|_test\.go$', linters: [forbidigo], text: ask Covers}
       # The plan also asks whether one pod may move by itself.
       - {path: '^(internal/moving/move/|internal/plan/ways\.go)|_test\.go$', linters: [forbidigo], text: ask VetoesOn}
       # inject reads manifests, and kri plays the kubelet.
@@ -188,11 +188,11 @@ linters:
       # The others ask about other pods: a sidecar, a webhook, the control plane, a mount that has not failed yet, or those that show a boot.
       - {path: '^(internal/(moving/move|base/kube(cache)?|cli/statuscmd|node/controlplane|report/dependency)|pkg/kri|test)/|^(internal/controller/(health/mounts|recreator/mark)|internal/node/nodestate/boot)\.go$|_test\.go$', linters: [forbidigo], text: how far the successor is}
       # Only budget turns a setting into a number of nodes. The others check its spelling or show the number, and kri reads ports.
-      - {path: '^(internal/moving/budget|pkg/kri|test)/|^(internal/plan/(policy|publish)|internal/controller/failover/(debug|events|metrics)|internal/cli/statuscmd/screen)\.go$|_test\.go$', linters: [forbidigo], text: for the limit}
+      - {path: '^(internal/moving/budget|pkg/kri|test)/|^(internal/plan/(policy|publish)|internal/controller/failover/(debug|events|metrics)|internal/cli/statuscmd/(screen|checks))\.go$|_test\.go$', linters: [forbidigo], text: for the limit}
       # The fences, the row of each in app, and the format of the network fence's record.
       - {path: '^(internal/fence|internal/controller/(power|network)fence|test)/|^(cmd/ha-sidecar/app|pkg/volume)/[a-z]+fence\.go$|_test\.go$', linters: [forbidigo], text: which kind it is}
       # All other files that name a kind: the records on a Node, the way PowerFence of status, and init's advice.
-      - {path: '^(pkg/hacontroller/fencers|internal/(plan/fences|moving/hold/fences|report/(permissions/denial|dependency/check)|cli/(statuscmd/screenpods|initcmd/storage)))\.go$', linters: [forbidigo], text: which kind it is}
+      - {path: '^(pkg/hacontroller/fencers|internal/(plan/fences|moving/hold/fences|report/(permissions/denial|dependency/check)|cli/(statuscmd/screenpods|drill/screen|initcmd/storage)))\.go$', linters: [forbidigo], text: which kind it is}
       # It declares the values.
       - {path: ^pkg/volume/names\.go, linters: [forbidigo], text: OutOfServiceValue}
       # The name may be followed by a colon.

@@ -19,6 +19,33 @@ import (
 // recall adds the outages of the last check to those in found.
 func (t *Tracker) recall(found map[string]outage, evidence volume.NodeEvidence) {
 	last := *t.last.Load()
+	earlierOf := t.addUntraced(found, last, evidence)
+
+	now := t.cfg.Clock.Now()
+	inMaintenance := nodesInMaintenance(last)
+	for name, o := range found {
+		earlier := earlierOf[name]
+		if earlier.kind == status.Stuck && earlier.workloadAtFault && o.kind != status.Stuck {
+			earlier = outage{}
+		}
+
+		joinsMaintenance := o.kind == status.DeadNode && earlier.pod == nil && inMaintenance.Has(o.node)
+		o.announced = joinsMaintenance || t.isAnnounced(o, earlier, evidence)
+
+		o.limitAge(*t.checkedAt.Load())
+		o.continueFrom(earlier, now)
+		o.workloadAtFault = t.isWorkloadAtFault(o)
+
+		if t.isWaived(o) {
+			o.waivedUntil = now
+		}
+		found[name] = o
+	}
+}
+
+// addUntraced adds the outages of the last check that go on. It returns those of the last check by the present names of
+// their pods too.
+func (t *Tracker) addUntraced(found, last map[string]outage, evidence volume.NodeEvidence) map[string]outage {
 	earlierOf := maps.Collect(maps.All(last))
 
 	// A failure may leave no trace in the objects while its pod has not recovered, as when Kubernetes has replaced it.
@@ -52,27 +79,7 @@ func (t *Tracker) recall(found map[string]outage, evidence volume.NodeEvidence) 
 			found[current] = o
 		}
 	}
-
-	now := t.cfg.Clock.Now()
-	inMaintenance := nodesInMaintenance(last)
-	for name, o := range found {
-		earlier := earlierOf[name]
-		if earlier.kind == status.Stuck && earlier.workloadAtFault && o.kind != status.Stuck {
-			earlier = outage{}
-		}
-
-		joinsMaintenance := o.kind == status.DeadNode && earlier.pod == nil && inMaintenance.Has(o.node)
-		o.announced = joinsMaintenance || t.isAnnounced(o, earlier, evidence)
-
-		o.limitAge(*t.checkedAt.Load())
-		o.continueFrom(earlier, now)
-		o.workloadAtFault = t.isWorkloadAtFault(o)
-
-		if t.isWaived(o) {
-			o.waivedUntil = now
-		}
-		found[name] = o
-	}
+	return earlierOf
 }
 
 // refresh returns the present state of a pod, or the given one if the pod is gone.

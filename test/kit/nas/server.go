@@ -49,7 +49,7 @@ type Server struct {
 func Start(dir string) (*Server, error) {
 	s := &Server{dir: dir, exports: map[string]*Export{}}
 	script := "#!/bin/sh\nexec " + nodeProgram + ` mount-nfs "$@"` + "\n"
-	if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(s.path("mount.nfs"), []byte(script), 0o755)); err != nil { //nolint:gosec // a program
+	if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(s.path("mount.nfs"), []byte(script), 0o755)); err != nil {
 		return nil, fmt.Errorf("writing the mount helper: %w", err)
 	}
 

@@ -174,8 +174,8 @@ func TestQuietClusterWritesNoHistory(t *testing.T) {
 }
 
 func TestEvictionThatTwoLeadersShareIsRecordedOnce(t *testing.T) {
-	for _, c := range [][2]time.Duration{{2, 1}, {2, 15}, {9, 1}, {9, 5}, {9, 15}} {
-		killedAfter, leaderless := c[0]*time.Second, c[1]*time.Second
+	for _, c := range [][2]int{{2, 1}, {2, 15}, {9, 1}, {9, 5}, {9, 15}} {
+		killedAfter, leaderless := time.Duration(c[0])*time.Second, time.Duration(c[1])*time.Second
 		t.Run(fmt.Sprint(killedAfter, leaderless), func(t *testing.T) {
 			play(t, onNAS(3, func(w *world) {
 				w.addWorkload("files-1", "n0", filesDriver)
