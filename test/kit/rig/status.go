@@ -66,11 +66,11 @@ func (r *Rig) statusAddress(ctx context.Context) string {
 	return ""
 }
 
-// AwaitStatus runs status -o json until the condition is true of its output.
+// AwaitStatus runs status -o json until the condition is true of its output. That overrides any -o in args.
 func (r *Rig) AwaitStatus(ctx context.Context, what string, condition func(status.Status) bool, args ...string) (s status.Status, err error) {
 	var last Screen
 	if err := wait.PollUntilContextCancel(ctx, statusInterval, true, func(ctx context.Context) (bool, error) {
-		screen, err := r.Status(ctx, append([]string{"-o", "json"}, args...)...)
+		screen, err := r.Status(ctx, slices.Concat(args, []string{"-o", "json"})...)
 		if err != nil {
 			return false, err
 		}

@@ -5,6 +5,7 @@ package e2e
 import (
 	"context"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -17,6 +18,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
+const terminalLines = 24
+
+var failedCheck = regexp.MustCompile(`(?m)^[!×] `)
+
 // brokenSetUp is a mistake, and what status says about it.
 type brokenSetUp struct {
 	name string
@@ -25,7 +30,8 @@ type brokenSetUp struct {
 	// findings are all of rig.Findings.
 	findings []string
 	exitCode int
-	texts    []string
+	// texts are on the screen of -o wide.
+	texts []string
 }
 
 type mistake func(ctx context.Context, db *database) (mend func())
@@ -124,15 +130,29 @@ func (db *database) wantFound(setUps []brokenSetUp) {
 			ctx := rig.Context(t, 3*testTimeout)
 			reportTo(t, db)
 			mend := setUp.make(ctx, db)
-			screen, err := db.AwaitFindings(testContext(t), setUp.findings)
+			screen, err := db.AwaitFindings(testContext(t), setUp.findings, "-o=wide")
 			rig.Check(t, err) // the next mistake needs this one mended
 			screen.Want(t, setUp.exitCode, setUp.texts...)
 			wantNoPassword(t, "the status", screen.Text)
+			db.wantOverview(ctx, setUp.exitCode)
 			mend()
 			if screen := db.MustFind(ctx, t, nil); screen.ExitCode != 0 {
 				t.Errorf("the exit code is still %d:\n%s", screen.ExitCode, screen.Text)
 			}
 		})
+	}
+}
+
+// wantOverview checks that the short screen marks a mistake too, and fits a terminal.
+func (db *database) wantOverview(ctx context.Context, exitCode int) {
+	db.t.Helper()
+	screen, err := db.Status(ctx)
+	rig.Must(db.t, err)
+
+	screen.Want(db.t, exitCode, "Add -o wide for")
+	wantNoPassword(db.t, "the overview", screen.Text)
+	if !failedCheck.MatchString(screen.Text) || strings.Count(screen.Text, "\n") >= terminalLines {
+		db.t.Errorf("want a warning or an error, in fewer than %d lines", terminalLines)
 	}
 }
 

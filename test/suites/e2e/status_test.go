@@ -126,7 +126,7 @@ func (w *world) lostPathGoesAsPredicted(t *testing.T) {
 	}
 	m.allow(ctx)
 	budget.awaitMoved(ctx)
-	m.dbs["plain"].wantMoveRemembered(ctx, status.LostPath, status.Eviction, m.node, "off node-1 (lost path")
+	m.dbs["plain"].wantMoveRemembered(ctx, status.LostPath, status.Eviction, m.node, "lost path")
 }
 
 func (w *world) deadNodeGoesAsPredicted(t *testing.T) {
@@ -141,7 +141,7 @@ func (w *world) deadNodeGoesAsPredicted(t *testing.T) {
 		w.MustAwait(ctx, t, node.Name+" is back", func() bool { return nodestate.Reported(w.Node(node.Name)).Ready() })
 	})
 	m.wantAsPredicted(ctx, status.Fence, predicted)
-	m.dbs["plain"].wantMoveRemembered(ctx, status.DeadNode, status.Fence, m.node, "off node-2 (dead node")
+	m.dbs["plain"].wantMoveRemembered(ctx, status.DeadNode, status.Fence, m.node, "dead node")
 }
 
 // awaitPastMove waits until status has the database's last move.
@@ -156,7 +156,7 @@ func (db *database) awaitPastMove(ctx context.Context, failure status.Failure, w
 }
 
 // wantMoveRemembered checks that the last move outlives the events, and the leader that made it.
-func (db *database) wantMoveRemembered(ctx context.Context, failure status.Failure, way status.Way, from, row string) {
+func (db *database) wantMoveRemembered(ctx context.Context, failure status.Failure, way status.Way, from, cause string) {
 	db.t.Helper()
 	db.awaitPastMove(ctx, failure, way, from)
 	rig.Must(db.t, db.StopSidecars())
@@ -165,7 +165,7 @@ func (db *database) wantMoveRemembered(ctx context.Context, failure status.Failu
 	db.awaitPastMove(ctx, failure, way, from)
 	screen, err := db.Status(ctx, "pod/"+db.pod.Name)
 	rig.Must(db.t, err)
-	screen.Want(db.t, 0, "Last move", "Confirmed", row)
+	screen.Want(db.t, 0, "Last move", "Confirmed", fmt.Sprintf("off %s to %s (%s", from, db.pod.Spec.NodeName, cause))
 }
 
 func (w *world) onlyTheLeaderCounts(t *testing.T) {

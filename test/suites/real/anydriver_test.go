@@ -49,7 +49,7 @@ func TestOneInstallProtectsTheVolumesOfAnyDriver(t *testing.T) {
 	}
 	c = newCluster(t, c.Rig)
 	c.verify(db)
-	c.status("pod/"+db.Pod().Name).Want(t, 3, "Last move", "off "+home+" (dead node, power fence)")
+	c.status("pod/"+db.Pod().Name).Want(t, 3, "Last move", "off "+home+" to node-", "(dead node, power fence)")
 	c.wantNoPassword()
 	for _, m := range c.Machines {
 		if m.Name != home && !m.LastOff().IsZero() {

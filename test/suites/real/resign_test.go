@@ -31,7 +31,7 @@ func TestStatusAnswersWhileTheKubeletOfTheLeaderIsDead(t *testing.T) {
 	c.must(err)
 	screen := c.status("pod/" + db.Pod().Name)
 	t.Log(screen.Text)
-	screen.Want(t, 3, "off "+node+" (dead node, fence)", "Last heartbeat", "Confirmed", "Fenced", "Recreated", "Attached", "Ready")
+	screen.Want(t, 3, "off "+node+" to node-", "(dead node, fence)", "Last heartbeat", "Confirmed", "Fenced", "Recreated", "Attached", "Ready")
 	c.must(db.Repair(c.ctx, f))
 	c.must(db.AwaitReturn(c.ctx, f))
 	c.verify(db)

@@ -15,7 +15,8 @@ func statusOfOneReplica(c cluster) {
 	w := c.startWorkloads("status", ext4)[0]
 	// The replica is tied to one node, whose hold would keep it off.
 	viewer := c.grantStatusStepByStep([]string{"HoldNotTolerated", "OneReplica"})
-	c.status(viewer).Want(c.t, 0, "ha-sidecar beside "+rig.Driver, c.LeaderPod(c.ctx).Name, "1 of 1", "on node "+spare+" has no ready standby", "run two replicas")
+	c.status(viewer).Want(c.t, 0, "Protected in namespace "+rig.Namespace+": 1 of 1", "ha-sidecar beside "+rig.Driver, "! OneReplica")
+	c.status(viewer, "-o=wide").Want(c.t, 0, "ha-sidecar beside "+rig.Driver, c.LeaderPod(c.ctx).Name, "1 of 1", "on node "+spare+" has no ready standby", "run two replicas")
 	c.status(viewer, "pod/"+w.pod.Name).Want(c.t, 0, "were lost: would move (eviction)", "hung: would move (fence)")
 	c.status(viewer, "node/"+home).Want(c.t, 0, "Stateful pods on node "+home+": 1")
 	c.status(viewer, "node/absent").Want(c.t, 1, "no such node: absent")
@@ -26,7 +27,7 @@ func statusOfOneReplica(c cluster) {
 // The vendors' node plugins tolerate no hold, one power device is misspelt, and none is tested.
 func (c cluster) wantStatusOfTheVendorsCluster() {
 	viewer := c.grantStatusStepByStep([]string{"HoldNotTolerated", "PowerDeviceUnreachable", "PowerUnproven", "DeadNode:NoPowerFence"})
-	c.status(viewer).Want(c.t, 3, "ha-sidecar cluster", "If the volume were lost: 2 of 2", "If the machine hung: 0 of 2",
+	c.status(viewer, "-o=wide").Want(c.t, 3, "ha-sidecar cluster", "If the volume were lost: 2 of 2", "If the machine hung: 0 of 2",
 		"DaemonSet kube-system/driver-node", "DaemonSet kube-system/second-node", "add the toleration {key: fenced.ha-sidecar.io/cluster",
 		"did not answer at the last check: node-3")
 }
@@ -47,7 +48,7 @@ func (c cluster) grantStatusStepByStep(findings []string) (viewer string) {
 
 	const advice = "you need to list pods, and to get and create pods/portforward, in namespace " + rig.SidecarNamespace
 	c.kubectl("create", "clusterrolebinding", "viewer", subject, "--clusterrole="+rig.SidecarNamespace+":"+role)
-	c.MustFind(c.ctx, c.t, []string{"Unreachable", "NotSurveyed"}, viewer).Want(c.t, 1, `"pods/portforward"`, advice)
+	c.MustFind(c.ctx, c.t, []string{"Unreachable", "NotSurveyed"}, viewer, "-o=wide").Want(c.t, 1, `"pods/portforward"`, advice)
 
 	c.kubectl("-n", rig.SidecarNamespace, "create", "rolebinding", "viewer", subject, "--role="+role)
 	c.MustFind(c.ctx, c.t, findings, viewer)
