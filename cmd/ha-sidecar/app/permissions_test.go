@@ -67,7 +67,7 @@ func grantsOf(t *testing.T, manifest, account string) func(attributes) bool {
 	}
 	return func(a attributes) bool {
 		covered, _ := validation.Covers(slices.Concat(rules[""], rules[a.Namespace]), []rbacv1.PolicyRule{
-			{Verbs: []string{a.Verb}, APIGroups: []string{a.Group}, Resources: []string{strings.TrimSuffix(a.Resource+"/"+a.Subresource, "/")}},
+			{Verbs: []string{a.Verb}, APIGroups: []string{a.Group}, Resources: []string{strings.TrimSuffix(a.Resource+"/"+a.Subresource, "/")}, ResourceNames: strings.Fields(a.Name)},
 		})
 		return covered
 	}
@@ -80,10 +80,11 @@ func TestChartGrantsAllThatStatusAsksFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newClusterFixture(t)
 		f.start("--failover-mode=enforce")
+		f.reporter.namespace = "ha-sidecar"
 		f.reporter.clients.Reviews = reviewer(grantsOf(t, "ha-sidecar-cluster.yaml", "ha-sidecar"))
 		f.reporter.wantProblems(t, "")
 		f.reporter.clients.Reviews = reviewer(grantsOf(t, "ha-sidecar-cluster.yaml", "ha-sidecar-node-monitor"))
-		f.reporter.wantProblems(t, strings.TrimSpace(strings.Repeat("MissingPermission ", 6)))
+		f.reporter.wantProblems(t, strings.Repeat("MissingPermission ", 5)+"MissingPermission? MissingPermission")
 	})
 }
 
@@ -96,7 +97,7 @@ func TestOnlyPermissionsInUseAreMissed(t *testing.T) {
 		{"--failover-mode=observe", "pods/eviction", []string{"NotEnforcing"}},
 		{"--failover-mode=observe", "poddisruptionbudgets/", []string{"MissingPermission NotEnforcing", "list poddisruptionbudgets.policy, watch poddisruptionbudgets.policy (for failover)"}},
 		{"--failover-mode=off", "poddisruptionbudgets/", []string{"NotEnforcing"}},
-		{"--failover-mode=enforce", "configmaps/", []string{"MissingPermission", "update configmaps in csi (for provisioner)"}},
+		{"--failover-mode=enforce", "configmaps/", []string{"MissingPermission MissingPermission?", "update configmaps in csi (for provisioner)", "(for keeping the history of outages)"}},
 		{"--controllers=*,-provisioner", "configmaps/", []string{"NotEnforcing"}},
 	} {
 		r := sidecarReporter(t, c.flags)

@@ -21,6 +21,8 @@ func TestCSISource(t *testing.T) {
 		return &v1.PersistentVolume{Spec: v1.PersistentVolumeSpec{PersistentVolumeSource: source}}
 	}
 	own := withSource(v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: "csi.example.com", VolumeHandle: "vol"}})
+	share := withSource(v1.PersistentVolumeSource{NFS: &v1.NFSVolumeSource{Server: "nas", Path: "/"}})
+	share.Name = "files"
 	for name, c := range map[string]struct {
 		pv             *v1.PersistentVolume
 		driver, handle string
@@ -30,7 +32,8 @@ func TestCSISource(t *testing.T) {
 		"in-tree, provisioned":  {inTree(map[string]string{"pv.kubernetes.io/migrated-to": "ebs.csi.aws.com"}), "ebs.csi.aws.com", "vol-0123456789abcdef0"},
 		"in-tree, static":       {inTree(nil), "ebs.csi.aws.com", "vol-0123456789abcdef0"},
 		"in-tree, invalid":      {withSource(v1.PersistentVolumeSource{AWSElasticBlockStore: &v1.AWSElasticBlockStoreVolumeSource{VolumeID: "aws://a/b/c"}}), "", ""},
-		"in-tree, not replaced": {withSource(v1.PersistentVolumeSource{NFS: &v1.NFSVolumeSource{}}), "", ""},
+		"in-tree, not replaced": {withSource(v1.PersistentVolumeSource{ISCSI: &v1.ISCSIPersistentVolumeSource{}}), "", ""},
+		"nfs":                   {share, NFSDriver, "files"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var driver, handle string
