@@ -191,7 +191,7 @@ func (d *drill) rankRole(node *v1.Node) (rank int) {
 }
 
 // awaitForecast returns the stateful pods of the writer's node, the writer first. It fails unless the writer would be
-// moved: nobody is to cut a machine for nothing, or the second of three.
+// moved, so that the user cuts no machine in vain, and never the second of three.
 func (d *drill) awaitForecast(ctx context.Context) (pods []status.Pod, _ error) {
 	patient := d.Progress
 	patient.Timeout = min(d.Timeout, forecastTimeout)

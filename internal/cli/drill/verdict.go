@@ -22,7 +22,7 @@ type evidence struct {
 	synced   int64
 	syncedAt time.Time
 
-	// asked is true once the user was told to cut the machine, and wasCut once the writer has fallen silent.
+	// asked is true once the drill has asked the user to cut the machine, and wasCut once the writer has fallen silent.
 	asked, wasCut bool
 	// restarted is true if the first pod has started again where it was.
 	restarted bool

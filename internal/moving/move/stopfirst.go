@@ -32,12 +32,12 @@ func StopPatch(pod *v1.Pod) map[string]any {
 	}
 }
 
-// HasStopDeadline reports whether a pod has been told to stop in that way.
+// HasStopDeadline reports whether a pod has been asked to stop in that way.
 func HasStopDeadline(pod *v1.Pod) bool {
 	return IsReplica(pod) && ptr.Deref(pod.Spec.ActiveDeadlineSeconds, 0) == StopDeadline
 }
 
-// IsStopping reports whether a pod has been told to stop in any way.
+// IsStopping reports whether a pod has been asked to stop in any way.
 func IsStopping(pod *v1.Pod) bool { return pod.DeletionTimestamp != nil || HasStopDeadline(pod) }
 
 // IsReplica reports whether a pod's controller replaces it when it is deleted, and when it has failed.

@@ -60,7 +60,7 @@ func RunDrill(ctx context.Context, path string, out io.Writer) error {
 		if found != nil {
 			found.read(path)
 		}
-		_ = json.NewEncoder(out).Encode(Line{Wrote: w.report(), Found: found}) // nobody could be told
+		_ = json.NewEncoder(out).Encode(Line{Wrote: w.report(), Found: found}) // the log is the only place for an error
 	}, writeInterval)
 	return nil
 }
