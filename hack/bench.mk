@@ -5,14 +5,14 @@
 ## On real kubelets. All need root, Debian or Ubuntu, /dev/fuse, loop devices and a writable /sys/fs/cgroup.
 
 ##   three-machines  10 power cuts in each case, on three machines that also run the control plane. Hours.
-##                   CASES='cluster-lease|sidecar-lease|cluster-defaults|sidecar-defaults'
+##                   CASES='cluster-lease|sidecar-quick' selects cases: cluster or sidecar, with quick, lease, 38s or defaults.
 ##                   TESTFLAGS="-runs=12 -parallel=2".
 bench-three-machines: kubelet $(REAL_RIG) $(IMAGES)/csi-provisioner.tar $(IMAGES)/csi-attacher.tar
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 6h -run 'PowerCutsOnThreeMachines/($(CASES))' ./test/suites/durability $(TESTFLAGS)
 
 ##   power           10 failovers of PostgreSQL in each case, with the power fence or quicker kubelets. 2 h.
-##                   CASES='hung|exited|off|silent|quick-status|short-lease' TESTFLAGS="-runs=3 -parallel=2".
-bench-power: newest-kubelet $(REAL_RIG) $(POWER_RIG)
+##                   CASES='hung|exited|off|38s|lease|5s|quick' TESTFLAGS="-runs=3 -parallel=2".
+bench-power: kubelet $(REAL_RIG) $(POWER_RIG)
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 6h -run 'TimeToTheNextCommit/($(CASES))' ./test/suites/durability $(TESTFLAGS)
 
 ##   cnpg            CloudNativePG through six faults. 20 min.

@@ -51,8 +51,7 @@ var limitSteps = []step{
 }
 
 // checkHoldOff makes a new leader watch the cluster before it acts. It exempts the pods of a failed node, if this process
-// has watched the nodes as a standby; volumes are checked only by a leader. The power fence has no such exemption, because
-// a standby has neither checked nor read the power devices.
+// has watched the nodes as a standby; volumes are checked only by a leader.
 func checkHoldOff(s situation, m *plannedMove) move.Findings {
 	knowsNodes := s.Policy.StandbySkipsHoldOff && s.Evidence.SinceStandby
 	if knowsNodes && m.node.state.Failed() {

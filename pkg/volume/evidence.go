@@ -13,6 +13,8 @@ type NodeEvidence struct {
 	Silent []string
 	// ReadsOff are those of them that a proven power device reads as off.
 	ReadsOff []string
+	// DeviceChecked are those of them whose power devices this process has checked, and has read since.
+	DeviceChecked []string
 	// Filtered are the nodes that work, and whose ports cannot be reached.
 	Filtered []string
 	// Alive has the nodes whose Leases are late, and whose pods probably still work.

@@ -15,6 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/confirmation"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/failover"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -34,17 +35,11 @@ type FailoverOptions struct {
 	RequireProof     bool
 	OverridePDB      bool
 	OverrideWebhooks bool
-	// NodeFailure is how a failed node is detected: nodeNotReady or nodeLease.
+	// NodeFailure is how soon a node counts as failed. nodestate.ParseSilence reads it.
 	NodeFailure string
 	// ReconnectTimeout is how long a node whose machine still answers gets to come back after its Ready became Unknown.
 	ReconnectTimeout time.Duration
 }
-
-// The values of --node-failure.
-const (
-	nodeNotReady = "notready"
-	nodeLease    = "lease"
-)
 
 func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 	f := &o.Failover
@@ -60,7 +55,7 @@ func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&b.Max, "workload-backoff-max", b.Max, "longest backoff between moves of a workload")
 	fs.DurationVar(&f.EvictDeadline, "evict-deadline", f.EvictDeadline, "how long evicted pods on a Ready node may take to stop")
 	fs.DurationVar(&f.EvictGraceMax, "evict-grace-max", f.EvictGraceMax, "longest grace period of evicted pods")
-	fs.StringVar(&f.NodeFailure, "node-failure", f.NodeFailure, "how a failed node is detected: notready or lease")
+	fs.StringVar(&f.NodeFailure, "node-failure", f.NodeFailure, "how soon a node counts as failed: notready, when Kubernetes gives it up; or after a silence of at least 5s, such as 20s; lease is 10s")
 	fs.StringVar((*string)(&f.Policy.TrustShutdown), "trust-shutdown-taint", string(f.Policy.TrustShutdown), "whether the cloud's shutdown taint means off: auto (unless the machine may resume and write), always or never")
 	fs.BoolVar(&f.Policy.TrustNodeDeletion, "trust-node-deletion", f.Policy.TrustNodeDeletion, "a Node that is deleted while it is not Ready counts as off")
 	fs.DurationVar(&f.ReconnectTimeout, "reconnect-timeout", f.ReconnectTimeout, "wait after Ready is Unknown for a node whose machine still answers")
@@ -76,17 +71,24 @@ func (o *Options) validateFailover(errs *flagErrors) {
 	positive(errs, "evict-deadline", f.EvictDeadline)
 	notNegative(errs, "reconnect-timeout", f.ReconnectTimeout)
 	errs.addIf(f.EvictGraceMax < time.Second, "--evict-grace-max=%v: at least 1s, since 0 removes a pod that may still run", f.EvictGraceMax)
-	errs.addIf(f.NodeFailure != nodeNotReady && f.NodeFailure != nodeLease, "--node-failure=%s: use notready or lease", f.NodeFailure)
+	silence, err := nodestate.ParseSilence(f.NodeFailure)
+	errs.addIf(err != nil, "--node-failure=%s: %w", f.NodeFailure, err)
 
 	neverFences := f.Fence == noFence.name && !o.Cluster.Enabled // there, a StorageClass may declare a fence
-	errs.addIf(f.NodeFailure == nodeLease && neverFences,
-		"--node-failure=lease needs --fence=%s: while a node is still Ready, only a fence ensures that it has stopped writing", fenceChoices())
+	errs.addIf(silence > 0 && neverFences,
+		"--node-failure=%s needs --fence=%s: while a node is still Ready, only a fence ensures that it has stopped writing", f.NodeFailure, fenceChoices())
 	errs.addIf(f.OverrideWebhooks && !f.OverridePDB, "--override-eviction-webhooks needs --override-pdb: a webhook answers first, so a pod that is deleted despite it passes no disruption budget either")
 	errs.addIf(f.MaxSilentNodes == "0", "--max-silent-nodes=0: must be at least 1; omit the flag to use --max-failing-nodes")
 
 	o.validateFences(errs)
-	err := o.policy(o.anyDrivers()).Validate()
+	err = o.policy(o.anyDrivers()).Validate()
 	errs.addIf(err != nil, "%w", err)
+}
+
+// silence returns how long a node must be silent before it fails, or zero if Kubernetes decides.
+func (f FailoverOptions) silence() time.Duration {
+	silence, _ := nodestate.ParseSilence(f.NodeFailure) // validateFailover has reported the error
+	return silence
 }
 
 // anyDrivers stands in for the drivers, which are not known while the flags are validated.

@@ -62,7 +62,7 @@ func buildHealth(_ context.Context, d deps, c *controllers) ([]task, error) {
 		Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 		Interval: h.Interval, Confirmations: h.Confirmations, ConfirmAfter: h.ConfirmAfter,
 		SuspectFor: h.SuspectFor, LegacyAbnormal: health.LegacyAbnormal(h.LegacyAbnormal), LeaseGrace: h.LeaseGrace,
-		FailedByLease: d.opts.Failover.NodeFailure == nodeLease, ProbePorts: !d.opts.failoverIsOff(), ReconnectTimeout: d.opts.Failover.ReconnectTimeout,
+		Silence: d.opts.Failover.silence(), ProbePorts: !d.opts.failoverIsOff(), ReconnectTimeout: d.opts.Failover.ReconnectTimeout,
 	}
 
 	if d.driver != nil {
@@ -119,7 +119,7 @@ func (d deps) checkProbe(c *controllers) []status.Problem {
 	mayFence := d.opts.Cluster.Enabled || f.Fence != noFence.name
 	var consequence string
 	switch {
-	case f.NodeFailure == nodeLease, f.MaxSilentNodes != "":
+	case f.silence() > 0, f.MaxSilentNodes != "":
 		consequence = "they would not count as silent if they failed"
 	case mayFence && f.ReconnectTimeout > 0:
 		consequence = "they would get no time to reconnect before a fence"

@@ -16,6 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/nodedeployment"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
 
@@ -118,7 +119,7 @@ func NewOptions() *Options {
 		},
 		Failover: FailoverOptions{
 			Mode: string(policy.Mode), Fence: noFence.name, MaxFailingNodes: policy.MaxFailingNodes.String(), Policy: policy,
-			EvictDeadline: time.Minute, EvictGraceMax: 30 * time.Second, NodeFailure: nodeNotReady, ReconnectTimeout: time.Minute, RequireProof: true,
+			EvictDeadline: time.Minute, EvictGraceMax: 30 * time.Second, NodeFailure: nodestate.ByReadyCondition, ReconnectTimeout: time.Minute, RequireProof: true,
 		},
 		Leader: LeaderOptions{
 			Enabled: true, LeaseDuration: leader.DefaultLeaseDuration, RenewDeadline: leader.DefaultRenewDeadline, RetryPeriod: leader.DefaultRetryPeriod,

@@ -34,8 +34,8 @@ failover:
 
   # ---------- Most clusters need nothing below this line. ----------
 
-  # -- When a node counts as failed. notready: when Kubernetes marks it so, after about 50 s. lease:
-  # when its Lease is 22 s old and its kubelet's port is silent; needs a fence.
+  # -- When a node counts as failed. notready: when Kubernetes marks it so, after about 50 s. A duration from 5s on:
+  # when it has missed a heartbeat, and has not answered for that long; needs a fence. lease is 10s.
   nodeFailure: notready
   # -- How long after Ready has become Unknown a node is not fenced while its machine still answers. A healthy kubelet
   # can need that time to reconnect to the API server. 0s: no such wait.

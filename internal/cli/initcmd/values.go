@@ -119,8 +119,8 @@ func (p *planner) failoverValues() []setting {
 			"A lost rack, zone or hypervisor can exceed the limit of 20%. This lets just under half of the nodes be fenced, if they answer nothing. See docs/concepts/limits.md#a-lost-rack."))
 	}
 	if len(p.entries)+len(p.fences) > 0 {
-		values = append(values, offer("nodeFailure", "lease",
-			"Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 10 to 22 s then costs a node its pods, or a reboot."))
+		values = append(values, offer("nodeFailure", "10s",
+			"Once you have a fence, this uses it after about 20 s instead of 50 s. An outage of more than 10 s can then cost a node its pods, or a reboot. See docs/setup/detection.md."))
 	}
 	return values
 }

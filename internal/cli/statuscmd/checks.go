@@ -12,6 +12,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -73,9 +74,9 @@ func (sc screen) checkInstance(in status.Instance, colorOfFailure style) []check
 
 // describeNodeFailure words a value of --node-failure.
 func describeNodeFailure(value string) string {
-	after, isKnown := map[string]string{"notready": "about a minute", "lease": "10 s"}[value]
-	if !isKnown {
-		after = value
+	after := "about a minute"
+	if silence, _ := nodestate.ParseSilence(value); silence > 0 { // the leader has refused any other value
+		after = fmt.Sprintf("%g s", silence.Seconds())
 	}
 	return "after " + after + " of silence (nodeFailure=" + value + ")"
 }

@@ -55,7 +55,7 @@ func (c *failureCollector) CollectWithStability(ch chan<- metrics.Metric) {
 }
 
 func (c *failureCollector) countNodesDown() (down int) {
-	// With --node-failure=lease, a node fails before Kubernetes changes its Ready condition.
+	// With a duration for --node-failure, a node may fail before Kubernetes changes its Ready condition.
 	_, failed := c.controller.cfg.Health.VerdictsAndFailedNodes()
 
 	for _, obj := range c.nodes.List() {

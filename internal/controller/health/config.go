@@ -95,11 +95,11 @@ type Config struct {
 	// LeaseGrace is how long after a renewal was observed a node's Lease counts
 	// as fresh.
 	LeaseGrace time.Duration
-	// FailedByLease treats a node as failed once its Lease has not been renewed for LeaseGrace, without
-	// waiting for its Ready condition to become Unknown.
-	FailedByLease bool
+	// Silence is how long a node must be out of reach before it fails, whether or not its Ready condition is Unknown by
+	// then. With zero, that condition decides.
+	Silence time.Duration
 	// ProbePorts connects to the kubelet's port of a node that is overdue, to learn whether its machine still runs (ADR 49).
-	// With it, FailedByLease spares a node that answers.
+	// With it, a node that answers does not fail while it is Ready.
 	ProbePorts bool
 	// ReconnectTimeout is how long a node whose machine still runs is given to reconnect after Ready has become Unknown. A
 	// port that answers or refuses shows that. It has no effect without ProbePorts. Zero means no such wait.

@@ -84,6 +84,12 @@ func (m *Monitor) NoteReadsOff(node string, renewTime time.Time, off bool) {
 	m.triggerLeaseCheck()
 }
 
+// NoteDeviceChecked records that the node's power devices have been checked, and read after that.
+func (m *Monitor) NoteDeviceChecked(node string, renewTime time.Time) {
+	m.leases.NoteDeviceChecked(node, renewTime)
+	m.triggerLeaseCheck()
+}
+
 // FailedEarly reports whether a node has failed while its Ready condition does not show it.
 func (m *Monitor) FailedEarly(node string) bool { return m.leases.FailedEarly(node) }
 

@@ -121,7 +121,7 @@ func New(cfg Config) (*Monitor, error) {
 		}),
 		leases: nodestate.NewLeases(nodestate.Config{
 			Client: cfg.Client, Cache: nodestate.NewLeaseCache(cfg.LeaseInformer.GetIndexer()), Clock: cfg.Clock,
-			Grace: cfg.LeaseGrace, FailedByLease: cfg.FailedByLease, RequireSilence: cfg.ProbePorts && cfg.Drivers.IsCluster(),
+			Grace: cfg.LeaseGrace, Silence: cfg.Silence, RequireSilence: cfg.ProbePorts && cfg.Drivers.IsCluster(),
 			ReconnectTimeout: cfg.ReconnectTimeout, Nodes: cfg.Informers.Core().V1().Nodes().Lister(),
 		}),
 		reports:     reportTimes{nodes: map[string]reportTime{}},

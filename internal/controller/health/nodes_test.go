@@ -201,10 +201,10 @@ func TestKK85221_KK120328_NodeRenewsItsLease(t *testing.T) {
 	})
 }
 
-// With FailedByLease a node fails as soon as its Lease is not renewed for long enough, and
+// With Silence, a node fails as soon as its Lease is not renewed for long enough, and
 // is back with the next renewal.
 func TestNodeFailsByItsLease(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.FailedByLease = true }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+	run(t, func(cfg *Config) { cfg.Silence = 10 * time.Second }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		r.renew("n1")
 		failed := func(want bool) {
 			t.Helper()
@@ -253,7 +253,7 @@ func TestSilentNodeIsNotReadBeforeItIsGivenUp(t *testing.T) {
 
 // While the API server is away no node can renew its Lease. Afterwards each has time for it.
 func TestLeasesAfterAnOutageOfTheServer(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.FailedByLease = true }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+	run(t, func(cfg *Config) { cfg.Silence = 10 * time.Second }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		down := r.outages()
 		r.setLease("n1", t0.Add(time.Minute), 40)
 		down.Store(true)
@@ -269,7 +269,7 @@ func TestLeasesAfterAnOutageOfTheServer(t *testing.T) {
 
 // A kubelet renews a Lease that lasts for 200 seconds every 50.
 func TestLeaseThatLastsLong(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.FailedByLease = true }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+	run(t, func(cfg *Config) { cfg.Silence = 10 * time.Second }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		for i := range 3 {
 			r.setLease("n1", t0.Add(time.Duration(i+1)*50*time.Second), 200)
 			r.sleep(49*time.Second + time.Millisecond)
@@ -283,7 +283,7 @@ func TestLeaseThatLastsLong(t *testing.T) {
 
 // The API server is back for a moment only, and then once more: no node can have renewed.
 func TestServerIsBackForAMoment(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.FailedByLease = true }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+	run(t, func(cfg *Config) { cfg.Silence = 10 * time.Second }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		var down atomic.Bool
 		var answered atomic.Int32
 		r.react("get", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
@@ -311,7 +311,7 @@ func TestServerIsBackForAMoment(t *testing.T) {
 
 // A kubelet whose request hangs renews its Lease 17 seconds after an outage.
 func TestKubeletRenewsLateAfterAnOutage(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.FailedByLease = true }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+	run(t, func(cfg *Config) { cfg.Silence = 10 * time.Second }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		down := r.outages()
 		r.renew("n1")
 		down.Store(true)

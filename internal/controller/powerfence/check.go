@@ -73,6 +73,27 @@ func (c *Controller) checkDevices(ctx context.Context) {
 	c.reports.retain(f, nodes)
 	counts := c.checkNodes(ctx, c.limitRoutineChecks(f, nodes))
 	klog.FromContext(ctx).Info("Checked the power devices", "nodes", counts)
+	c.checkedOnce.Store(true)
+}
+
+// hasCheckedDevicesOf reports whether this process knows which devices of a node it may believe. A new leader has yet
+// to read the results of the tests, and to hear from the built-in agents.
+func (c *Controller) hasCheckedDevicesOf(name string) bool {
+	node, err := c.nodes.Get(name)
+	if err != nil || c.results.Load() == nil {
+		return false
+	}
+
+	// An unproven device is used only while no entry of another node is known to be wrong.
+	f := c.file.Load()
+	if !f.RequireProof && !c.checkedOnce.Load() {
+		return false
+	}
+
+	return !slices.ContainsFunc(f.DevicesOf(node), func(d power.Device) bool {
+		_, known := c.reports.get(d)
+		return d.IsBuiltIn() && !known
+	})
 }
 
 // newBootChecker returns a function that checks the nodes which have appeared, booted or returned since its last call.

@@ -40,6 +40,8 @@ type Evidence interface {
 	FailedEarly(node string) bool
 	// NoteReadsOff gets the answer of a proven device, which was asked while the node's Lease had renewTime.
 	NoteReadsOff(node string, renewTime time.Time, off bool)
+	// NoteDeviceChecked follows NoteReadsOff, if the node's devices had been checked before they were asked.
+	NoteDeviceChecked(node string, renewTime time.Time)
 }
 
 type noEvidence struct{}
@@ -47,6 +49,7 @@ type noEvidence struct{}
 func (noEvidence) Evidence() volume.NodeEvidence        { return volume.NodeEvidence{} }
 func (noEvidence) FailedEarly(string) bool              { return false }
 func (noEvidence) NoteReadsOff(string, time.Time, bool) {}
+func (noEvidence) NoteDeviceChecked(string, time.Time)  {}
 
 // Config is what a Controller needs.
 type Config struct {

@@ -75,6 +75,8 @@ type Controller struct {
 	results atomic.Pointer[results]
 	offs    budget.Offs
 	syncing *semaphore.Weighted
+	// checkedOnce is true once this process has checked the devices of all running nodes.
+	checkedOnce atomic.Bool
 	// readersChanged signals that a check or a test has a new result, so that AnnotationReadOn is written again.
 	readersChanged chan struct{}
 	// offCountChanged signals a power-off that is not stored yet.

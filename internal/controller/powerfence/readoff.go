@@ -41,8 +41,7 @@ func (c *Controller) watchUnanswered(ctx context.Context) {
 	slots := make(chan struct{}, offReads)
 	c.repeat(ctx, tick, nil, func(ctx context.Context) {
 		for _, name := range c.cfg.Evidence.Evidence().Unanswered {
-			// A node that returns and fails again is read at once, whatever the pause has grown to.
-			key := silence{name, c.leases.RenewTime(name)}
+			key := c.watchOf(name)
 			if _, running := watched.LoadOrStore(key, true); !running {
 				wg.Go(func() {
 					defer watched.Delete(key)
@@ -63,16 +62,34 @@ type silence struct {
 	renewTime time.Time
 }
 
-// keepReading reads the power of a node, with growing pauses, until it renews its Lease or its port answers.
-func (c *Controller) keepReading(ctx context.Context, s silence, slots chan struct{}) {
+// watch is a series of reads. A new one begins at once, whatever the pause has grown to, if the node returns and fails
+// again, or once its devices have been checked.
+type watch struct {
+	silence
+	isChecked bool
+}
+
+func (c *Controller) watchOf(node string) watch {
+	return watch{silence: c.silenceOf(node), isChecked: c.hasCheckedDevicesOf(node)}
+}
+
+// keepReading reads the power of a node, with growing pauses, until the watch ends or the node's port answers.
+func (c *Controller) keepReading(ctx context.Context, w watch, slots chan struct{}) {
 	lasts := func() bool {
-		return c.leases.RenewTime(s.node).Equal(s.renewTime) && slices.Contains(c.cfg.Evidence.Evidence().Unanswered, s.node)
+		current := c.watchOf(w.node)
+		isSame := current.renewTime.Equal(w.renewTime) && current.isChecked == w.isChecked
+		return isSame && slices.Contains(c.cfg.Evidence.Evidence().Unanswered, w.node)
 	}
 
 	for reads := 1; lasts(); reads++ {
 		slots <- struct{}{}
-		if node := c.getUnfenced(s.node); node != nil {
-			c.withinQuota(node, "watch since "+s.renewTime.String(), func() { c.read(ctx, node, s) })
+		if node := c.getUnfenced(w.node); node != nil {
+			c.withinQuota(node, "watch since "+w.renewTime.String(), func() {
+				c.read(ctx, node, w.silence)
+				if w.isChecked {
+					c.cfg.Evidence.NoteDeviceChecked(w.node, w.renewTime)
+				}
+			})
 		}
 		<-slots
 

@@ -18,7 +18,7 @@ import (
 //
 // Neither signal shows that the node has stopped writing. Only a fence does.
 
-// silentFor is how long a port must be silent before its node fails by its Lease.
+// silentFor is how long a port must be silent before that counts as more than a few lost packets.
 const silentFor = 10 * time.Second
 
 // isLate reports whether a renewal is missing. A kubelet renews after a quarter of the Lease's duration, plus 4%.
@@ -67,6 +67,9 @@ func (l *Leases) evaluatePorts(now time.Time) (e volume.NodeEvidence, mayFailEar
 		e.Unanswered = append(e.Unanswered, name)
 		if seen.readsOff {
 			e.ReadsOff = append(e.ReadsOff, name)
+		}
+		if seen.deviceChecked {
+			e.DeviceChecked = append(e.DeviceChecked, name)
 		}
 		if !filtered {
 			cutOff = append(cutOff, name)
@@ -153,6 +156,16 @@ func (l *Leases) NoteReadsOff(name string, renewTime time.Time, off bool) {
 	}
 }
 
+// NoteDeviceChecked records that this process has checked the node's power devices, and has read them after that.
+func (l *Leases) NoteDeviceChecked(name string, renewTime time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if seen, known := l.seen[name]; known && seen.renewTime.Equal(renewTime) {
+		seen.deviceChecked = true
+		l.record(name, seen)
+	}
+}
+
 // seemsOff reports whether a power device has read the machine as off. If another ha-sidecar has read that, its
 // out-of-service taint names the node's current boot.
 func (l *Leases) seemsOff(name string, now time.Time) bool {
@@ -199,11 +212,11 @@ func (l *Leases) earlyEvidenceOf(name string, now time.Time) earlyEvidence {
 		return noEvidence
 	case l.seemsOff(name, now):
 		return machineGone
-	case !l.cfg.FailedByLease:
+	case l.cfg.Silence == 0:
 		return noEvidence
 	case seen.renewTime.IsZero(): // a kubelet that has only just registered has no Lease either
 		return noEvidence
-	case l.isLateAndSilent(name, now) && now.Sub(p.missedSince) >= min(silentFor, l.cfg.Grace):
+	case l.hasBeenSilent(name, now):
 		return machineGone
 	}
 

@@ -17,7 +17,7 @@ func TestLeaseAloneIsEvidenceOnlyIfItExistsAndNoSilenceIsRequired(t *testing.T) 
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPair(t)
-			p.cfg.FailedByLease = true
+			p.cfg.Silence = 10 * time.Second
 			p.cfg.RequireSilence = tc.requireSilence
 			if tc.hasLease {
 				p.renew("n1", 40)

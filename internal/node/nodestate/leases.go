@@ -52,10 +52,11 @@ type Config struct {
 	Grace time.Duration
 	// ReconnectTimeout is how long after Ready has become Unknown a node that shows signs of life does not fail.
 	ReconnectTimeout time.Duration
-	// FailedByLease lets a node whose port is silent fail before its Ready condition is Unknown.
-	FailedByLease bool
-	// RequireSilence restricts FailedByLease to silent ports. Without it, a late Lease also suffices for a node that is
-	// not probed, or that is one of two.
+	// Silence is how long a node must be out of reach before it fails, whether or not its Ready condition is Unknown by
+	// then. With zero, that condition decides.
+	Silence time.Duration
+	// RequireSilence lets only a node whose port is silent fail while it is Ready. Without it, a late Lease also suffices
+	// for a node that is not probed, or that is one of two.
 	RequireSilence bool
 	Nodes          corelisters.NodeLister
 }
@@ -85,8 +86,8 @@ type Leases struct {
 	evidence volume.NodeEvidence
 	// mayFailEarly has the nodes whose kubelet ports do not answer while most others do, except those behind a firewall.
 	mayFailEarly sets.Set[string]
-	// oldestRenewal is the time since which every node that does not count as failing has renewed its Lease.
-	oldestRenewal time.Time
+	// others is since when the nodes that do not count as failing have been heard from.
+	others heardSince
 	// evidenceStands is true while all nodes renew in time and no probe has ended, so that evidence is still current.
 	evidenceStands bool
 
@@ -131,6 +132,8 @@ type observation struct {
 	wasGone bool
 	// readsOff is true if a power device has read the machine as off since this renewal.
 	readsOff bool
+	// deviceChecked is true if this process has checked and read the machine's power devices since this renewal.
+	deviceChecked bool
 	// reportedAgain is true if the kubelet has ended Ready=Unknown since this renewal.
 	reportedAgain bool
 	// life is what the probes of the kubelet's port have shown since the Lease became late.
@@ -301,7 +304,7 @@ func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 	l.evidence.Machines = l.findMachines(now)
 	l.evidence.Rebooting = l.findRebooting(now)
 	l.evidence.Reconnecting = l.findReconnecting(l.evidence, now)
-	l.oldestRenewal = l.findOldestRenewal(now)
+	l.others = l.findHeardSince(now)
 
 	var overdue []string
 	for node, seen := range l.seen {

@@ -52,7 +52,7 @@ func (l *Leases) reconnectDeadline(name string, state State, now time.Time) time
 
 	// Reconnecting kubelets open no circuit breaker, which would give the last of them time to follow the others.
 	afterOthers := l.reconnectedAt.Add(min(returnWithin, l.cfg.ReconnectTimeout))
-	return slices.MaxFunc([]time.Time{seen.unknownAt.Add(l.cfg.ReconnectTimeout), afterOthers}, time.Time.Compare)
+	return slices.MaxFunc([]time.Time{seen.unknownAt.Add(l.cfg.ReconnectTimeout), afterOthers, l.silenceEndsAt(seen)}, time.Time.Compare)
 }
 
 // mayReconnect reports whether a node still has time to renew its Lease. That includes a node whose port answered

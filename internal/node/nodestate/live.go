@@ -36,7 +36,7 @@ func (s State) GivenUp() bool { return s.Deleted() || s.Unknown() }
 func (l *Leases) Confirm(ctx context.Context, name string) (State, error) {
 	last, _ := l.lastSeen(name)
 	grace := l.cfg.Grace
-	if l.cfg.FailedByLease {
+	if l.cfg.Silence > 0 {
 		// A kubelet whose request hangs may miss one renewal. Half of the Lease's duration allows for that.
 		grace = max(grace, last.grace)
 	}
@@ -74,6 +74,9 @@ func (l *Leases) Confirm(ctx context.Context, name string) (State, error) {
 		return State{}, fmt.Errorf("%w: the API server has been available for less than %v", ErrNotYet, within)
 	case !l.CanFail(name, state):
 		return State{}, fmt.Errorf("%w: its Ready condition is not Unknown", ErrNotYet)
+	case !gone && l.mayBeShortOutage(name, state, l.cfg.Clock.Now()):
+		// The administrator has asked that an outage of this length restarts no pod.
+		return State{}, fmt.Errorf("%w: it has been away for less than %v", ErrNotYet, l.cfg.Silence)
 	case l.mayReconnect(name, state, l.cfg.Clock.Now()):
 		// Its pods probably still work, so a fence would cause an outage where there is none.
 		return State{}, fmt.Errorf("%w: its machine runs, and its kubelet has time to reconnect", ErrNotYet)

@@ -12,6 +12,14 @@ import (
 // othersWait bounds that wait, for kubelets that seldom renew. It outlasts Kubernetes' default node grace period.
 const othersWait = time.Minute
 
+// heardSince has the times since which every node that the limits do not count has shown that it runs.
+type heardSince struct {
+	// renewed counts only the renewals of their Leases.
+	renewed time.Time
+	// answered also counts the connections that their kubelets' ports have accepted.
+	answered time.Time
+}
+
 // awaitsOthers reports whether the limits may still miss a node that stopped with this one. It is called for a node
 // that would otherwise fail now. No limit protects a machine that is off.
 func (l *Leases) awaitsOthers(name string, now time.Time) bool {
@@ -19,7 +27,7 @@ func (l *Leases) awaitsOthers(name string, now time.Time) bool {
 	defer l.mu.Unlock()
 
 	seen, known := l.seen[name]
-	if !known || l.seemsOff(name, now) || l.othersAreKnown(seen, now) {
+	if !known || l.seemsOff(name, now) || l.othersAreKnown(seen, now) || l.othersHaveAnswered(name, now) {
 		return false
 	}
 
@@ -33,18 +41,40 @@ func (l *Leases) awaitsOthers(name string, now time.Time) bool {
 func (l *Leases) othersAreKnown(seen observation, now time.Time) bool {
 	availableSince := now.Add(-l.server.availableFor(now))
 	missedAt := slices.MaxFunc([]time.Time{seen.at, availableSince}, time.Time.Compare).Add(seen.lateAfter)
-	return !l.oldestRenewal.Before(missedAt)
+	return !l.others.renewed.Before(missedAt)
 }
 
-// findOldestRenewal returns the oldest renewal among the nodes that the limits do not count, or now.
-func (l *Leases) findOldestRenewal(now time.Time) time.Time {
-	oldest := now
+// othersHaveAnswered reports whether a node is silent, and no other can have fallen silent with it. For a node that
+// answers, the ports of the others show nothing: their kubelets may have lost the API server too.
+func (l *Leases) othersHaveAnswered(name string, now time.Time) bool {
+	return l.hasBeenSilent(name, now) && !l.others.answered.Before(l.ports[name].missedSince)
+}
+
+func (l *Leases) findHeardSince(now time.Time) heardSince {
+	since := heardSince{renewed: now, answered: now}
 	for name, seen := range l.seen {
-		if seen.at.Before(oldest) && !l.expired(name, seen, now) && !Reported(l.node(name)).GivenUp() {
-			oldest = seen.at
+		if l.expired(name, seen, now) || Reported(l.node(name)).GivenUp() {
+			continue
+		}
+
+		if seen.at.Before(since.renewed) {
+			since.renewed = seen.at
+		}
+		if at := l.lastHeardFrom(name); at.Before(since.answered) {
+			since.answered = at
 		}
 	}
-	return oldest
+	return since
+}
+
+// lastHeardFrom returns when a node last renewed its Lease, or its port accepted a connection. A refusal does not
+// count, because the kubelet has exited then, and its node is about to count as failing.
+func (l *Leases) lastHeardFrom(name string) time.Time {
+	renewedAt := l.seen[name].at
+	if p := l.ports[name]; p.accepts() && p.probedAt.After(renewedAt) {
+		return p.probedAt
+	}
+	return renewedAt
 }
 
 // forgetDeleted drops the nodes whose Node and Lease are both gone, except a late one that still awaits the others.

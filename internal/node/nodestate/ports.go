@@ -18,7 +18,7 @@ const (
 	portInterval = 500 * time.Millisecond
 	// witnessInterval is how often the other nodes are probed while a failure is recent.
 	witnessInterval = 5 * time.Second
-	// After recentFor and the time to reconnect, a failure is probed only at idleInterval.
+	// After recentFor, the time to reconnect and Config.Silence, a failure is probed only at idleInterval.
 	recentFor    = 2 * time.Minute
 	idleInterval = 30 * time.Second
 	// filteredInterval is the longest pause between two probes of a working node whose port does not answer. A firewall
@@ -54,6 +54,8 @@ func (p port) silentTime() time.Duration {
 
 // refuses reports whether the port refuses connections, and no renewal has shown yet that a firewall does that.
 func (p port) refuses() bool { return p.answers() && !p.refusedSince.IsZero() }
+
+func (p port) accepts() bool { return p.answers() && !p.refuses() }
 
 // after returns what is known after one more probe, and what that probe means. renewedAt is when the node's Lease was
 // last seen to change.
@@ -110,6 +112,8 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 	l.nextProbeAt = now.Add(idleInterval)
 	// witnessEvery is how often the other nodes are probed for comparison. It stays 0 if no Lease is late.
 	var witnessEvery time.Duration
+	// rollCallSince is the start of the latest silence that is long enough for its node to fail, or zero.
+	var rollCallSince time.Time
 	for name, seen := range l.seen {
 		p := l.ports[name]
 		var interval time.Duration
@@ -130,6 +134,9 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 		default:
 			interval = l.whileSilent(seen, p, now)
 			witnessEvery = min(cmp.Or(witnessEvery, idleInterval), max(interval, witnessInterval))
+			if l.cfg.Silence > 0 && now.Sub(p.missedSince) >= l.cfg.Silence && p.missedSince.After(rollCallSince) {
+				rollCallSince = p.missedSince
+			}
 		}
 
 		if at := p.probedAt.Add(interval); !now.Before(at) {
@@ -143,13 +150,28 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 		return due
 	}
 
+	due = slices.Concat(due, l.findDueWitnesses(witnessEvery, now), l.findUnheardSince(rollCallSince))
+	slices.Sort(due)
+	return slices.Compact(due)
+}
+
+func (l *Leases) findDueWitnesses(interval time.Duration, now time.Time) []string {
 	sample, _ := l.witnesses(now)
-	for _, name := range sample {
-		if p := l.ports[name]; p.answers() && now.Sub(p.probedAt) >= witnessEvery {
-			due = append(due, name)
+	return slices.DeleteFunc(sample, func(name string) bool {
+		p := l.ports[name]
+		return !p.answers() || now.Sub(p.probedAt) < interval
+	})
+}
+
+// findUnheardSince returns the nodes for whose next renewal a silent node would have to wait, unless they are probed.
+// The witnesses are only a sample, and a lost rack may have none.
+func (l *Leases) findUnheardSince(since time.Time) (names []string) {
+	for name, p := range l.ports {
+		if p.accepts() && l.lastHeardFrom(name).Before(since) {
+			names = append(names, name)
 		}
 	}
-	return due
+	return names
 }
 
 // whileSilent returns the interval for a late node that does not answer. A silence that has just begun is timed closely.
@@ -162,7 +184,7 @@ func (l *Leases) whileSilent(seen observation, p port, now time.Time) time.Durat
 
 // whileRecent returns an interval while the Lease has been late for a short time, and idleInterval after that.
 func (l *Leases) whileRecent(seen observation, interval time.Duration, now time.Time) time.Duration {
-	if now.Sub(seen.at) < recentFor+l.cfg.ReconnectTimeout {
+	if now.Sub(seen.at) < recentFor+l.cfg.ReconnectTimeout+l.cfg.Silence {
 		return interval
 	}
 	return idleInterval
@@ -228,7 +250,7 @@ func (l *Leases) recordProbes(began time.Time, names []string, results []probeRe
 			seen.life = seen.life.after(result, began)
 
 			// A kubelet that has accepted a connection since then runs, and so may its pods.
-			if p.answers() && !p.refuses() {
+			if p.accepts() {
 				seen.wasGone = false
 			}
 		}

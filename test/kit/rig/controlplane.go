@@ -28,8 +28,8 @@ func (r *Rig) startControlPlaneMachines(ctx context.Context) (err error) {
 	}
 
 	// A kubelet starts only when its own API server is ready.
-	if err := wait.PollUntilContextCancel(ctx, time.Second, false, r.haveAllRegistered); err != nil {
-		return fmt.Errorf("waiting until the nodes have registered: %w", err)
+	if err := r.AwaitAPIServers(ctx); err != nil {
+		return err
 	}
 
 	if r.Observer, err = newObserver(ctx, r.Client); err != nil {
@@ -85,6 +85,14 @@ func (r *Rig) AwaitControlPlane(ctx context.Context) error {
 		slice, err := cached.Get("kubernetes")
 		return err == nil && len(slice.Endpoints) == len(r.Machines)
 	})
+}
+
+// AwaitAPIServers waits until an API server answers the rig's client, and has a Node for each machine.
+func (r *Rig) AwaitAPIServers(ctx context.Context) error {
+	if err := wait.PollUntilContextCancel(ctx, time.Second, false, r.haveAllRegistered); err != nil {
+		return fmt.Errorf("waiting until an API server has all nodes: %w", err)
+	}
+	return nil
 }
 
 // EndpointRemoved returns when the Service "kubernetes" first lacked the machine's API server after since.

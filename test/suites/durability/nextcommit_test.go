@@ -41,16 +41,26 @@ const (
 type failure struct {
 	name  string
 	fault postgres.Fault
-	// detach has the detach fence and --node-failure=lease in place of power devices.
-	detach bool
+	// silence is the value of --node-failure, for a case that has the detach fence in place of power devices.
+	silence string
+	kubelets
+}
+
+func (c failure) detaches() bool { return c.silence != "" }
+
+// quickKubelets have the two settings of the manual.
+var quickKubelets = kubelets{quickStatus: true, lease: 16 * time.Second}
+
+// kubelets are the settings of a case's kubelets. The zero value has the defaults.
+type kubelets struct {
 	// quickStatus has the kubelets check their status every 2 s. A mount waits until the status lists its volume.
 	quickStatus bool
 	// lease is the duration of the kubelets' Leases, or 0 for the default.
 	lease time.Duration
 }
 
-// kubeletConfig returns the settings in which the case's kubelets differ from the default.
-func (c failure) kubeletConfig() (lines []string) {
+// kubeletConfig returns the lines in which the kubelets differ from the default.
+func (c kubelets) kubeletConfig() (lines []string) {
 	if c.quickStatus {
 		// Without the second setting, a kubelet would also write an unchanged status every 2 s.
 		lines = append(lines, "nodeStatusUpdateFrequency: 2s", "nodeStatusReportFrequency: 5m")
@@ -61,8 +71,8 @@ func (c failure) kubeletConfig() (lines []string) {
 	return lines
 }
 
-// leasePeriod returns how often the case's kubelets renew their Leases.
-func (c failure) leasePeriod() time.Duration { return cmp.Or(c.lease/4, rig.LeasePeriod) }
+// leasePeriod returns how often the kubelets renew their Leases.
+func (c kubelets) leasePeriod() time.Duration { return cmp.Or(c.lease/4, rig.LeasePeriod) }
 
 // This measures `ha-sidecar cluster` with the default timers, unless a case changes the kubelets'. No time makes it fail.
 func TestTimeToTheNextCommit(t *testing.T) {
@@ -73,9 +83,10 @@ func TestTimeToTheNextCommit(t *testing.T) {
 		{name: "hung", fault: postgres.Freeze},
 		{name: "exited", fault: postgres.DeadKubelet},
 		{name: "off", fault: postgres.PowerOff},
-		{name: "silent", fault: postgres.PowerOff, detach: true},
-		{name: "quick-status", fault: postgres.PowerOff, detach: true, quickStatus: true},
-		{name: "short-lease", fault: postgres.PowerOff, detach: true, quickStatus: true, lease: 16 * time.Second},
+		{name: "38s", fault: postgres.PowerOff, silence: "38s"},
+		{name: "lease", fault: postgres.PowerOff, silence: "lease"},
+		{name: "5s", fault: postgres.PowerOff, silence: "5s"},
+		{name: "quick", fault: postgres.PowerOff, silence: "5s", kubelets: quickKubelets},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -150,25 +161,25 @@ func (c failure) measureRest(ctx context.Context, t *testing.T, world *rig.Rig, 
 
 func (c failure) start(ctx context.Context, t *testing.T) (*rig.Rig, *postgres.Database) {
 	cfg := rig.Config{
-		Real: true, ClusterMode: true, Lax: c.detach, WithoutIPMI: c.detach, VendorNode: bystander, Dir: rig.TempDir(t), Nodes: 3, Replicas: 1,
+		Real: true, ClusterMode: true, Lax: c.detaches(), WithoutIPMI: c.detaches(), VendorNode: bystander, Dir: rig.TempDir(t), Nodes: 3, Replicas: 1,
 		MaxOffsPerHour: *runs, SidecarArgs: []string{freeMoves}, Images: []string{postgres.Image}, FeatureGates: "CSIVolumeHealth=false",
 		Values: rig.ReplicasAvoid(left, right), KubeletConfig: c.kubeletConfig(),
 	}
 	cfg.Values = append(cfg.Values, "failover.mode=enforce")
 	var class []func(*storagev1.StorageClass)
-	if c.detach {
-		cfg.Values, class = append(cfg.Values, "failover.nodeFailure=lease"), append(class, rig.DeclareDetach)
+	if c.detaches() {
+		cfg.Values, class = append(cfg.Values, "failover.nodeFailure="+c.silence), append(class, rig.DeclareDetach)
 	}
 	world := rig.StartTest(ctx, t, cfg)
 	var devices []rig.Device
-	if !c.detach {
+	if !c.detaches() {
 		device, err := world.DeviceOfAll(ctx)
 		rig.Must(t, err)
 		devices = append(devices, device)
 	}
 	rig.Must(t, world.InstallCluster(ctx, devices))
 	warm := time.Now().Add(warmUp)
-	if !c.detach {
+	if !c.detaches() {
 		rig.Must(t, world.Prove(ctx, right))
 	}
 	db, err := postgres.StartWith(ctx, world, "db", rig.Require(left, right), class...)
@@ -181,7 +192,7 @@ func (c failure) start(ctx context.Context, t *testing.T) (*rig.Rig, *postgres.D
 func (c failure) measure(t *testing.T, world *rig.Rig, db *postgres.Database, age time.Duration) (timeline postgres.Timeline) {
 	ctx := rig.Context(t, faultBound)
 	node := db.Pod().Spec.NodeName
-	if !c.detach {
+	if !c.detaches() {
 		rig.Must(t, world.AwaitReadOn(ctx, node))
 	}
 	rig.Must(t, world.AwaitHeartbeat(ctx, node))
@@ -189,7 +200,7 @@ func (c failure) measure(t *testing.T, world *rig.Rig, db *postgres.Database, ag
 	f, err := db.Fail(ctx, c.fault)
 	rig.Must(t, err)
 	load := loadAverage(t)
-	if c.detach {
+	if c.detaches() {
 		rig.Must(t, db.Repair(ctx, f))
 		timeline, err = db.DetachFenced(ctx, f)
 	} else {

@@ -42,9 +42,9 @@ type plan struct {
 }
 
 // drawPlans draws each part of n plans independently of the other parts.
-func drawPlans(random *rand.Rand, n int) []plan {
+func drawPlans(random *rand.Rand, n int, leasePeriod time.Duration) []plan {
 	plans := make([]plan, n)
-	for i, age := range moments(random, n, rig.LeasePeriod) {
+	for i, age := range moments(random, n, leasePeriod) {
 		plans[i].leaseAge = age
 	}
 

@@ -36,8 +36,9 @@ type setup struct {
 	name string
 	// clusterMode runs `ha-sidecar cluster` beside external-attacher, and not the sidecar.
 	clusterMode bool
-	// lease sets failover.nodeFailure=lease.
-	lease bool
+	// silence is the value of failover.nodeFailure, or "" for the default.
+	silence string
+	kubelets
 }
 
 // threeMachines is a cluster whose three nodes also run the control plane, with a database that commits.
@@ -55,7 +56,7 @@ type threeMachines struct {
 }
 
 // This cuts the power of the database's machine, which also runs a third of the control plane. All timers of Kubernetes
-// have their defaults. No time makes it fail.
+// have their defaults, unless a case has quick kubelets. No time makes it fail.
 func TestPowerCutsOnThreeMachines(t *testing.T) {
 	if *runs < 1 || *runsWithDefaults < 0 {
 		t.Fatal("give at least one run")
@@ -65,8 +66,12 @@ func TestPowerCutsOnThreeMachines(t *testing.T) {
 	}
 
 	for _, s := range []setup{
-		{name: "cluster-lease", clusterMode: true, lease: true},
-		{name: "sidecar-lease", lease: true},
+		{name: "cluster-quick", clusterMode: true, silence: "5s", kubelets: quickKubelets},
+		{name: "sidecar-quick", silence: "5s", kubelets: quickKubelets},
+		{name: "cluster-lease", clusterMode: true, silence: "lease"},
+		{name: "sidecar-lease", silence: "lease"},
+		{name: "cluster-38s", clusterMode: true, silence: "38s"},
+		{name: "sidecar-38s", silence: "38s"},
 		{name: "cluster-defaults", clusterMode: true},
 		{name: "sidecar-defaults"},
 	} {
@@ -79,7 +84,7 @@ func TestPowerCutsOnThreeMachines(t *testing.T) {
 
 func (s setup) measure(t *testing.T) {
 	count := *runs
-	if !s.lease {
+	if s.silence == "" {
 		count = cmp.Or(*runsWithDefaults, *runs)
 	}
 	ctx := rig.Context(t, time.Duration(count+2)*faultBound)
@@ -90,7 +95,7 @@ func (s setup) measure(t *testing.T) {
 	t.Logf("%s: started in %.0f s; drawing %d power cuts from -seed=%d", s.name, time.Since(began).Seconds(), count, *seed)
 
 	var cuts []cut
-	for i, plan := range drawPlans(rand.New(rand.NewPCG(*seed, 0)), count) {
+	for i, plan := range drawPlans(rand.New(rand.NewPCG(*seed, 0)), count, s.leasePeriod()) {
 		measured := c.cutPower(plan)
 		t.Logf("%s, cut %d of %d: %v", s.name, i+1, count, measured)
 		cuts = append(cuts, measured)
@@ -110,11 +115,12 @@ func (s setup) config(t *testing.T) rig.Config {
 	cfg := rig.Config{
 		Real: true, ControlPlaneOnNodes: true, Dir: rig.TempDir(t), Nodes: 3, Replicas: 2, Images: []string{postgres.Image},
 		FeatureGates: "CSIVolumeHealth=false", SidecarArgs: []string{freeMoves}, Values: []string{"failover.mode=enforce"},
+		KubeletConfig: s.kubeletConfig(),
 		// At this level, the log tells why an attach or a pod was late.
 		ClusterArgs: append([]string{"kube-controller-manager=--v=2"}, etcdArgs[*etcdTimers]...),
 	}
-	if s.lease {
-		cfg.Values = append(cfg.Values, "failover.nodeFailure=lease")
+	if s.silence != "" {
+		cfg.Values = append(cfg.Values, "failover.nodeFailure="+s.silence)
 	}
 
 	if !s.clusterMode {

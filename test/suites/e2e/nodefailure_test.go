@@ -88,13 +88,13 @@ func TestNodeFails(t *testing.T) {
 	}
 }
 
-// With --node-failure=lease, the database moves before Kubernetes marks the node unreachable.
+// With a short silence, the database moves before Kubernetes marks the node unreachable.
 func TestNodeFailsByItsLease(t *testing.T) {
 	t.Parallel()
 	w := ownWorld(t, rig.Config{
 		Nodes: 2, Replicas: 1,
 		Values:      append([]string{"failover.mode=enforce", "failover.fence=detach"}, quickValues...),
-		SidecarArgs: append([]string{"--node-failure=lease", "--lease-grace=5s"}, quickArgs...),
+		SidecarArgs: append([]string{"--node-failure=5s", "--lease-grace=5s"}, quickArgs...),
 		NodeArgs:    []string{"--lease-duration=10s"},
 		ClusterArgs: []string{"kube-controller-manager=--attach-detach-reconcile-sync-period=1m"},
 	})

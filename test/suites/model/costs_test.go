@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -18,16 +19,15 @@ import (
 
 // These are the earliest times at which the manual lets ha-sidecar act.
 const (
-	silenceCostsAfter        = 40 * time.Second
-	silenceCostsByLeaseAfter = 10 * time.Second
-	lostKubeletCostsAfter    = 100 * time.Second
-	announcedBootCostsAfter  = 5 * time.Minute
-	errorsCostAfter          = 10 * time.Second
-	stallCostsAfter          = 2 * time.Minute
-	earlyTrialAfter          = 30 * time.Second
-	trialAfter               = 5 * time.Minute
-	firstMountCostsAfter     = 5 * time.Minute
-	releaseTimeout           = 6 * time.Minute
+	silenceCostsAfter       = 40 * time.Second
+	lostKubeletCostsAfter   = 100 * time.Second
+	announcedBootCostsAfter = 5 * time.Minute
+	errorsCostAfter         = 10 * time.Second
+	stallCostsAfter         = 2 * time.Minute
+	earlyTrialAfter         = 30 * time.Second
+	trialAfter              = 5 * time.Minute
+	firstMountCostsAfter    = 5 * time.Minute
+	releaseTimeout          = 6 * time.Minute
 )
 
 const (
@@ -129,12 +129,7 @@ func (d *day) allowFailover(name string, m *machine, after, lasts time.Duration)
 }
 
 // silenceTimer is how long a node may answer no packet.
-func (d *day) silenceTimer() time.Duration {
-	if slices.Contains(d.commonFlags, byLease) {
-		return silenceCostsByLeaseAfter
-	}
-	return silenceCostsAfter
-}
+func (d *day) silenceTimer() time.Duration { return cmp.Or(d.silenceToFail(), silenceCostsAfter) }
 
 // allowAnnouncedReboot lets the pods move that a kubelet stops for a reboot. The machine has its boot time.
 func (d *day) allowAnnouncedReboot(m *machine, lasts time.Duration) {

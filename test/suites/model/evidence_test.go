@@ -24,7 +24,7 @@ func (w *world) mayFenceEarly(m *machine) bool {
 	isSilent := time.Since(m.unansweredAt) < probedWithin && time.Since(m.renewed) > m.renewInterval()
 	readsOff := !m.on && m.readOffAt.After(m.renewed)
 	gone := isSilent && (2*len(working) > len(w.machines) || readsOff)
-	return slices.Contains(w.commonFlags, byLease) && gone && !w.carriesControlPlane(m) && !w.isStopped()
+	return w.silenceToFail() > 0 && gone && !w.carriesControlPlane(m) && !w.isStopped()
 }
 
 // each changes some machines at one instant.

@@ -99,7 +99,7 @@ func drawBootWithoutKubelet(e eventDraw) ordinaryEvent {
 			d.forfeitJobsOf(m)
 			d.bootWithoutKubelet(m)
 
-			// With --node-failure=lease, the silence of the boot is enough.
+			// With a short --node-failure, the silence of the boot is enough.
 			costsAfter := lostKubeletCostsAfter
 			if bootTime >= d.silenceTimer() {
 				costsAfter = d.silenceTimer()
@@ -150,7 +150,7 @@ func drawExpiredCertificates(e eventDraw) ordinaryEvent {
 	}
 }
 
-// drawPausedVM draws the pause as a share of the timer, which is shorter with --node-failure=lease.
+// drawPausedVM draws the pause as a share of the timer, which --node-failure sets.
 func drawPausedVM(e eventDraw) ordinaryEvent {
 	order := e.order()
 	percent := 20 + e.random.IntN(60)

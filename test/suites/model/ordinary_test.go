@@ -156,6 +156,7 @@ func (d *day) drawSetup(protection string) setup {
 	setups := h.drawFences()
 	_, lease := pick(h, setups)
 	lease.commonFlags = oneOf(h, []string{byLease}, quickest)
+	lease.commonFlags = h.withDrawnSilence(lease.commonFlags)
 	setups["lease"] = lease
 
 	nodeGroups := h.oneIn(2)

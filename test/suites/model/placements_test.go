@@ -19,14 +19,19 @@ var placements = map[string]func(leader, standby *replica){
 	},
 }
 
-func timePowerCut(t *testing.T, s setup, at time.Duration, takeAlong func(leader, standby *replica)) (took time.Duration) {
+func timePowerCut(t *testing.T, s setup, at time.Duration, takeAlong func(leader, standby *replica)) time.Duration {
+	t.Helper()
+	return timeCut(t, s, at, (*world).unplug, takeAlong)
+}
+
+func timeCut(t *testing.T, s setup, at time.Duration, cut func(*world, *machine), takeAlong func(leader, standby *replica)) (took time.Duration) {
 	t.Helper()
 	play(t, s, func(w *world) {
 		leader, standby := w.startPair()
 		w.run(at)
 
 		began := time.Now()
-		w.each(w.unplug, "n1")
+		w.each(func(m *machine) { cut(w, m) }, "n1")
 		w.do(func() { takeAlong(leader, standby) })
 		w.await("all pods run", 3*time.Minute, w.allRun)
 		took = time.Since(began)
@@ -138,11 +143,11 @@ func (l layout) kubeletsHitBy(dead string) (names []string) {
 }
 
 // recoversWithin is the time until the failure can be known, and ten seconds for the move.
-func (l layout) recoversWithin(dead string, usesLease bool) time.Duration {
+func (l layout) recoversWithin(dead string, silence time.Duration) time.Duration {
 	known := monitorGrace
 	switch {
-	case usesLease:
-		known = 22 * time.Second
+	case silence > 0:
+		known = max(lateAfter+silence, electionTakes+reconnectsWithin)
 	case l.controllerManager.isHitBy(dead):
 		known += electionTakes
 	}
@@ -172,12 +177,12 @@ func playPlacement(t *testing.T, seed uint64) {
 	h := newHistory(seed, 11)
 	l := h.drawLayout()
 	dead := oneOf(h, "n1", "n2") // n0 has a volume that no detach can fence.
-	usesLease := h.oneIn(2)
 
 	s := threeMachines()
-	if usesLease {
-		s = threeMachines(byLease)
+	if h.oneIn(2) {
+		s = threeMachines(h.withDrawnSilence([]string{byLease})...)
 	}
+	s.quickKubelets = h.about("kubelets").oneIn(3)
 	s.roles = stacked
 	s.prepare = func(w *world) {
 		w.deployAttacherOn([]string{l.attachers[0].machine, l.attachers[1].machine}, "--reconcile-sync="+neverReconciles)
@@ -196,7 +201,7 @@ func playPlacement(t *testing.T, seed uint64) {
 			}
 			l.cutPower(w, dead, leader, standby)
 		})
-		w.await("all pods run", l.recoversWithin(dead, usesLease), w.allRun)
+		w.await("all pods run", l.recoversWithin(dead, silenceIn(s.flags)), w.allRun)
 		w.run(time.Minute)
 	})
 }
@@ -209,5 +214,22 @@ func TestPodsLeaveOneOfTwoNodesOnceItIsUnknown(t *testing.T) {
 	took := timePowerCut(t, s, 0, placements["the leader"])
 	if took < monitorGrace-renewInterval || took > monitorGrace+renewInterval {
 		t.Errorf("the pods have moved after %v", took)
+	}
+}
+
+func TestLossOfTheLeaderHardlyDelaysThePowerFence(t *testing.T) {
+	s := setup{nodes: 3, idle: true, defaultLimit: true, commonFlags: []string{byLease}}
+	mean := func(takeAlong func(_, _ *replica)) (sum time.Duration) {
+		for second := range 10 {
+			sum += timeCut(t, s, time.Duration(second)*time.Second, func(_ *world, m *machine) { isolate(m) }, takeAlong)
+		}
+		return sum / 10
+	}
+
+	control := mean(func(_, _ *replica) {})
+	took := mean(placements["the leader"])
+	t.Logf("with the leader: %v, against %v", took, control)
+	if took > control+3*time.Second {
+		t.Errorf("the loss of the leader costs %v", took-control)
 	}
 }

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -188,16 +189,28 @@ func TestOutageOfWritesThatEndsTheLeaderFencesNoNode(t *testing.T) {
 	})
 }
 
-func TestFormerStandbyKeepsTheHoldOffForThePowerFence(t *testing.T) {
-	play(t, setup{nodes: 3, idle: true, defaultLimit: true, commonFlags: []string{byLease}}, func(w *world) {
+// The failure is older than the election, so the new leader confirms it before any device has answered.
+func TestFormerStandbyReadsTheDeviceBeforeItSwitches(t *testing.T) {
+	play(t, setup{nodes: 3, idle: true, defaultLimit: true, commonFlags: []string{nodeFailureFlag + "5s"}}, func(w *world) {
 		leader, standby := w.startPair()
-		w.each(isolate, "n1")
+		w.testPower("n2", true)
+		w.run(time.Minute)
+
+		w.do(func() {
+			w.devices["n1"] = func(ctx context.Context, a action) error {
+				if a == actionStatus {
+					time.Sleep(5 * time.Second)
+				}
+				return w.wiredTo("n1")(ctx, a)
+			}
+		})
+		w.each(w.shutDown, "n1")
 		w.do(leader.kill)
 		w.await("the standby leads", time.Minute, func() bool { return standby.writes > 0 })
 
-		w.run(holdOff - 2*time.Second)
+		w.run(3 * time.Minute)
+		w.wantEvent("n1 PowerStaysOff", "Start it yourself")
 		w.wantSwitched()
-		w.await("the machine is off", holdOff, func() bool { return !w.machine("n1").on })
 	})
 }
 

@@ -39,7 +39,7 @@ func TestFalseAlarmsFenceNothingWithTheQuickestSettings(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, rig.StartTest(rig.Context(t, timeout), t, rig.Config{
 		Real: true, ClusterMode: true, Lax: true, VendorNode: leaderNode, Dir: rig.TempDir(t), Nodes: 3, Replicas: 1, FeatureGates: "CSIVolumeHealth=false",
-		Values: append(rig.ReplicasAvoid(home, spare), "failover.mode=enforce", "failover.nodeFailure=lease", "failover.maxSilentNodes=49%"),
+		Values: append(rig.ReplicasAvoid(home, spare), "failover.mode=enforce", "failover.nodeFailure=5s", "failover.maxSilentNodes=49%"),
 	}))
 	device, err := c.DeviceOfAll(c.ctx)
 	c.must(err)

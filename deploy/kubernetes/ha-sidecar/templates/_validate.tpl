@@ -18,6 +18,7 @@ better than a container that does not start and attaches nothing. */}}
 {{- end -}}
 {{- include "ha-sidecar.validateArgs" . -}}
 {{- include "ha-sidecar.validateDurations" . -}}
+{{- include "ha-sidecar.validateNodeFailure" . -}}
 {{- include "ha-sidecar.validateElection" . -}}
 {{- include "ha-sidecar.validateDrain" . -}}
 {{- if .Values.deployment.create }}{{ include "ha-sidecar.validatePod" . }}{{ end -}}
@@ -157,11 +158,22 @@ other flag, extraArgs overrides the chart. */}}
 {{- if lt (include "ha-sidecar.milliseconds" $node.maxDelay | int64) (include "ha-sidecar.milliseconds" $node.baseDelay | int64) -}}
 {{- fail (printf "provisioner.nodeDeployment.maxDelay=%s: must not be shorter than baseDelay=%s" $node.maxDelay $node.baseDelay) -}}
 {{- end -}}
-{{- if and (eq .Values.failover.nodeFailure "lease") (not (include "ha-sidecar.cluster" .)) (eq .Values.failover.fence "none") -}}
-{{- fail "failover.nodeFailure=lease needs failover.fence=detach or network: while a node is still Ready, only a fence ensures that it has stopped writing" -}}
-{{- end -}}
 {{- if lt (include "ha-sidecar.milliseconds" .Values.failover.evictGraceMax | int64) 1000 -}}
 {{- fail (printf "failover.evictGraceMax=%s: at least 1s, since 0 removes a pod that may still run" .Values.failover.evictGraceMax) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "ha-sidecar.validateNodeFailure" -}}
+{{- $value := .Values.failover.nodeFailure -}}
+{{- if not (has $value (list nil "" "notready")) -}}
+{{- $silence := ternary "10s" (toString $value) (eq (toString $value) "lease") -}}
+{{- if not (include "ha-sidecar.isDuration" $silence) -}}
+{{- fail (printf "failover.nodeFailure=%v: use notready, lease or a duration such as 20s" $value) -}}
+{{- else if lt (include "ha-sidecar.milliseconds" $silence | int64) 5000 -}}
+{{- fail (printf "failover.nodeFailure=%v: use at least 5s, or a few lost packets would get a node fenced" $value) -}}
+{{- else if and (not (include "ha-sidecar.cluster" .)) (eq .Values.failover.fence "none") -}}
+{{- fail (printf "failover.nodeFailure=%v needs failover.fence=detach or network: while a node is still Ready, only a fence ensures that it has stopped writing" $value) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 
@@ -176,6 +188,10 @@ other flag, extraArgs overrides the chart. */}}
 {{- if le (mul $renew 10) (mul $retry 12) -}}
 {{- fail (printf "leaderElection.renewDeadline=%s: must be longer than 1.2 times retryPeriod=%s" $l.renewDeadline $l.retryPeriod) -}}
 {{- end -}}
+{{- end -}}
+
+{{- define "ha-sidecar.isDuration" -}}
+{{- if regexMatch `^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$` . }}true{{ end -}}
 {{- end -}}
 
 {{/* A duration such as 1m30s in milliseconds. */}}

@@ -33,7 +33,7 @@ others: [deployment.create, replicas, driver.socketName, driver.socketVolume, dr
 {{- $value := include "ha-sidecar.valueAt" (dict "root" $ "name" $name) -}}
 {{- if eq $value "null" -}}
 {{- fail (printf "%s has no value: set one, or remove the blank key to get the default. If you upgrade with --reuse-values, use --reset-then-reuse-values" $name) -}}
-{{- else if and (has $name $required.durations) (not (regexMatch `^"([0-9]+(\.[0-9]+)?(ms|s|m|h))+"$` $value)) -}}
+{{- else if and (has $name $required.durations) (not (include "ha-sidecar.isDuration" (trimAll `"` $value))) -}}
 {{- fail (printf "%s=%s is no duration: write a number with the unit ms, s, m or h, such as 60s or 1m30s" $name (trimAll `"` $value)) -}}
 {{- end -}}
 {{- end -}}
