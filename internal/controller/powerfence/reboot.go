@@ -75,8 +75,8 @@ func (r *readings) note(s silence, result error, now time.Time) {
 	r.byNode[s.node] = next
 }
 
-// noteStart takes the time at which the machine has started, by its platform or after a blackout. Only the first start
-// since the node fell silent counts, so that a machine which keeps restarting is switched off in the end.
+// noteStart takes the time at which the machine has started, by its platform, by this fence or after a blackout. Only
+// the first start since the node fell silent counts, so that a machine which keeps restarting is switched off in the end.
 func (r *readings) noteStart(s silence, at time.Time) {
 	next := r.get(s)
 	if !at.After(s.renewTime) || !next.startedAt.IsZero() {

@@ -100,6 +100,27 @@ func TestNodeThatReturnsDuringItsOffAndKeepsRunningStopsAllFencing(t *testing.T)
 	})
 }
 
+// The node gets no taint, and so its pods still wait for a fence when it falls silent.
+func TestMachineThatReturnedDuringItsOffIsNotSwitchedOffWhileItBoots(t *testing.T) {
+	for _, value := range []string{"5s", "lease", "notready"} {
+		t.Run(value, func(t *testing.T) {
+			play(t, setup{commonFlags: []string{nodeFailureFlag + value}}, func(w *world) {
+				w.do(func() { w.machine("n0").bootTime = 2 * time.Minute })
+				w.onOperation("off", 1, func(op operation) error {
+					w.do(func() { w.reconnect(w.machine("n0")) })
+					time.Sleep(renewInterval + time.Second)
+					return op.perform()
+				})
+				w.cut("n0")
+
+				w.run(5 * time.Minute)
+				w.await("all pods run", 0, w.allRun)
+				w.wantSwitched("off n0", "on n0")
+			})
+		})
+	}
+}
+
 func TestDeadSpareDeviceDoesNotDelayTheStartForEver(t *testing.T) {
 	prepare := func(w *world) { w.devices["pdu-n0"], w.machine("n0").bootTime = refuses, time.Hour }
 	play(t, setup{file: twoDevices, prepare: prepare}, func(w *world) {
