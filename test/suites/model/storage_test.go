@@ -8,6 +8,7 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/test/bufconn"
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
@@ -85,7 +86,11 @@ func (s *storage) unpublish(p publication) time.Duration {
 
 // block returns how long it has yet to take. The addresses belong to one machine.
 func (s *storage) block(cidrs []string) time.Duration {
-	cut := func() { s.revoke(func() { s.blocked.Insert(cidrs...) }) }
+	cut := func() {
+		starting := s.findStartingPods()
+		s.revoke(func() { s.blocked.Insert(cidrs...) })
+		s.noteShutOut(starting)
+	}
 	for _, m := range s.w.machines {
 		if slices.Contains(cidrs, m.address+"/32") {
 			return s.w.advanceFence(fenceTarget{m, itsAddresses}, s.blocked.HasAll(cidrs...), cut)
@@ -94,6 +99,29 @@ func (s *storage) block(cidrs []string) time.Duration {
 
 	cut()
 	return 0
+}
+
+// findStartingPods returns the pods that are left to Kubernetes, and have yet to mount a volume that admits their node.
+func (s *storage) findStartingPods() (starting []*v1.Pod) {
+	for _, template := range s.w.workloads {
+		pod := s.w.podOf(template.Name)
+		if !isAlive(pod) || pod.Spec.NodeName == "" || !isLeftToKubernetes(pod) {
+			continue
+		}
+		if m := s.w.machine(pod.Spec.NodeName); m.isBooted() && m.runs[template.Name] == "" && s.admits(m, template.Name) {
+			starting = append(starting, pod)
+		}
+	}
+	return starting
+}
+
+// noteShutOut notes those of the pods whose mounts the storage now refuses. They lose as much as a pod that runs.
+func (s *storage) noteShutOut(starting []*v1.Pod) {
+	for _, pod := range starting {
+		if m := s.w.machine(pod.Spec.NodeName); !s.admits(m, workloadOf(pod)) {
+			s.w.noteIntervention(intervention{kind: cutsOff, machine: m, workload: workloadOf(pod), pod: pod})
+		}
+	}
 }
 
 // revoke makes a change, and notes each running pod that loses its volume by it.
