@@ -23,19 +23,19 @@ const overdueWait = 45 * time.Second
 
 // assignDestinations finds another node for the pods of a closure, and marks those that fit none to stay. No other node
 // is needed if a new mount on the same node helps. The pods of a node that responds must all fit together, on top of
-// the moves before; it returns their destinations. The pods of a failed node are already down, so each is checked on
+// the reserved moves, to which it adds theirs. The pods of a failed node are already down, so each is checked on
 // its own.
-func assignDestinations(s situation, cl *closure, before []placement.Move) (planned []placement.Move) {
+func assignDestinations(s situation, cl *closure, reserved *placement.Moves) {
 	if !slices.ContainsFunc(cl.pods, func(p *podView) bool { return !p.placed && !p.isOwned() }) || remountHelps(s.clusterView, cl) {
-		return nil
+		return
 	}
 
 	place := func(g podGroup) bool {
-		to := g.findDestination(s.clusterView, nil, slices.Concat(before, planned))
+		to := g.findDestination(s.clusterView, nil, reserved)
 		for _, p := range g {
 			p.placed = true
 			if to != "" && cl.node.state.Responds() {
-				planned = append(planned, placement.Move{Pod: p.pod, To: to})
+				s.Cluster.AddMove(reserved, p.pod, to)
 			}
 		}
 		return to != ""
@@ -49,7 +49,7 @@ func assignDestinations(s situation, cl *closure, before []placement.Move) (plan
 	}
 
 	for _, g := range waiting {
-		why, heldNode := g.explainNowhere(s, cl.node, slices.Concat(before, planned))
+		why, heldNode := g.explainNowhere(s, cl.node, reserved)
 		isTied := slices.ContainsFunc(g, func(p *podView) bool { return cl.node.findTiedPod(s.clusterView, p) != nil })
 		lacksCapacity := heldNode == "" && !isTied && g.leavesForNewNode(s.clusterView, cl.node)
 
@@ -74,7 +74,6 @@ func assignDestinations(s situation, cl *closure, before []placement.Move) (plan
 		g[0].heldNode = heldNode
 		clear(cl.node.closures)
 	}
-	return planned
 }
 
 // leavesForNewNode reports whether the pods of a failed node lack only capacity, and gain by leaving. An autoscaler adds a

@@ -150,7 +150,7 @@ func (f forecaster) plannerAssuming(node string, state nodestate.State, pods []*
 	}
 
 	p := newPlanner(situation{clusterView: c, limiter: f.limiterWith(node, c.stateForLimits), releasable: f.actual.releasable})
-	p.reserved = slices.Clip(f.actual.reserved)
+	p.reserved = f.actual.reserved.Clone()
 	return p
 }
 
@@ -205,14 +205,14 @@ func planPastDelays(p *planner, n *nodePlan, outcomes map[*v1.Pod]outcome) {
 // placeTogether blocks the pods of a failed node for which the other nodes lack the capacity. A plan checks
 // each on its own, because deleting it loses nothing. But a pod that stays Pending is not protected.
 func placeTogether(c *clusterView, n *nodePlan, outcomes map[*v1.Pod]outcome) {
-	var planned []placement.Move
+	planned := &placement.Moves{}
 	for _, p := range n.pods {
 		if !outcomes[p.pod].leaves() || p.isOwned() {
 			continue
 		}
 		switch to := (podGroup{p}).findDestination(c, nil, planned); {
 		case to != "":
-			planned = append(planned, placement.Move{Pod: p.pod, To: to})
+			c.Cluster.AddMove(planned, p.pod, to)
 		case podGroup{p}.leavesForNewNode(c, n):
 			why := move.Finding{Reason: move.AwaitingNode, Detail: "no other node can run the pod, but a new node like the failed one could"}
 			outcomes[p.pod] = outcome{result: status.Delayed, way: outcomes[p.pod].way, why: why}

@@ -234,19 +234,12 @@ func (m *member) countAllConflicts() domainCounts {
 	}
 
 	for _, pod := range m.g.c.objects.PodsRepelling() {
-		if node := m.g.c.nodes[pod.Spec.NodeName]; node != nil && occupies(pod) && !m.g.left[pod.UID] {
+		if node := m.g.c.nodes[pod.Spec.NodeName]; node != nil && occupies(pod) && !m.g.hasLeft(pod) {
 			m.countRepelling(t, m.g.c.info(pod), node, 1)
 		}
 	}
 
-	for name, infos := range m.g.arrived {
-		for _, info := range infos {
-			if node := m.g.c.nodes[name]; node != nil {
-				m.countRepelling(t, info, node, 1)
-			}
-		}
-	}
-
+	m.g.eachArrival(m.g.moves.repelling, func(info *podInfo, node *v1.Node) { m.countRepelling(t, info, node, 1) })
 	return t
 }
 

@@ -15,7 +15,9 @@
 package placement
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -133,20 +135,33 @@ func occupies(pod *v1.Pod) bool {
 	return pod.Spec.NodeName != "" && pod.Status.Phase != v1.PodSucceeded && pod.Status.Phase != v1.PodFailed
 }
 
-// Move is a pod that leaves its node for another one.
-type Move struct {
-	Pod *v1.Pod
-	To  string
-}
-
 // Group is a set of pods that must run on the same node.
 type Group struct {
 	c       *Cluster
 	members []*member
-	// left has the pods that no longer count on their current node.
-	left map[types.UID]bool
-	// arrived are the pods of the moves, by the node they go to.
-	arrived map[string][]*podInfo
+	// isMember has the UIDs of the members. An earlier move of such a pod does not count.
+	isMember map[types.UID]bool
+	moves    *Moves
+}
+
+// hasLeft reports whether a pod no longer counts on its current node.
+func (g *Group) hasLeft(pod *v1.Pod) bool { return g.isMember[pod.UID] || g.moves.left[pod.UID] }
+
+func (g *Group) arrivalsOn(node string) []*podInfo {
+	arrived := g.moves.arrived[node]
+	if !slices.ContainsFunc(g.members, func(m *member) bool { return g.moves.left[m.pod.UID] }) {
+		return arrived
+	}
+	return slices.DeleteFunc(slices.Clone(arrived), func(info *podInfo) bool { return g.isMember[info.pod.UID] })
+}
+
+// eachArrival yields the successors of some moves with their nodes.
+func (g *Group) eachArrival(moves []move, yield func(*podInfo, *v1.Node)) {
+	for _, m := range moves {
+		if node := g.c.nodes[m.to]; node != nil && !g.isMember[m.pod.UID] {
+			yield(m.podInfo, node)
+		}
+	}
 }
 
 // member is a pod that needs a node. Counts across the cluster are computed on demand.
@@ -158,21 +173,12 @@ type member struct {
 	spreads        []*spread
 }
 
-// Group prepares to place pods on one node, in the given order and after the moves. The resources that
-// they use now count as free.
-func (c *Cluster) Group(pods []*v1.Pod, moves []Move) *Group {
-	g := &Group{c: c, left: make(map[types.UID]bool, len(pods)+len(moves)), arrived: map[string][]*podInfo{}}
+// Group prepares to place pods on one node, in the given order and after the moves. The resources that they use now
+// count as free. moves may be nil, and must not change while the Group is used.
+func (c *Cluster) Group(pods []*v1.Pod, moves *Moves) *Group {
+	g := &Group{c: c, isMember: make(map[types.UID]bool, len(pods)), moves: cmp.Or(moves, &Moves{})}
 	for _, pod := range pods {
-		g.left[pod.UID] = true
-	}
-	for _, move := range moves {
-		if !g.left[move.Pod.UID] {
-			g.left[move.Pod.UID] = true
-			g.arrived[move.To] = append(g.arrived[move.To], c.successorOf(move.Pod).podInfo)
-		}
-	}
-
-	for _, pod := range pods {
+		g.isMember[pod.UID] = true
 		g.members = append(g.members, &member{successor: c.successorOf(pod), g: g, spreads: spreadsOf(pod)})
 	}
 	return g
@@ -202,13 +208,14 @@ func (g *Group) Misfit(node string) string {
 	}
 
 	there := g.c.objects.PodsOn(node)
-	s.pods = make([]*podInfo, 0, len(there)+len(g.arrived[node])+len(g.members))
+	arrived := g.arrivalsOn(node)
+	s.pods = make([]*podInfo, 0, len(there)+len(arrived)+len(g.members))
 	for _, pod := range there {
-		if occupies(pod) && !g.left[pod.UID] {
+		if occupies(pod) && !g.hasLeft(pod) {
 			s.pods = append(s.pods, g.c.info(pod))
 		}
 	}
-	s.pods = append(s.pods, g.arrived[node]...)
+	s.pods = append(s.pods, arrived...)
 
 	for _, m := range g.members {
 		why, final := m.filterPods(s)
@@ -247,7 +254,7 @@ func (s *nodeState) preempt(pod *v1.Pod) bool {
 		return false
 	}
 
-	var stay []*podInfo
+	stay := s.pods[:0]
 	before := len(s.preempted)
 	for i, other := range s.pods {
 		member := i >= len(s.pods)-len(s.added)
@@ -267,18 +274,16 @@ func (s *nodeState) preempt(pod *v1.Pod) bool {
 func (g *Group) eachPod(namespaces map[string]bool, yield func(*v1.Pod, *v1.Node)) {
 	for ns := range namespaces {
 		for _, pod := range g.c.objects.PodsIn(ns) {
-			if node := g.c.nodes[pod.Spec.NodeName]; node != nil && occupies(pod) && !g.left[pod.UID] {
+			if node := g.c.nodes[pod.Spec.NodeName]; node != nil && occupies(pod) && !g.hasLeft(pod) {
 				yield(pod, node)
 			}
 		}
 	}
-	for name, infos := range g.arrived {
-		for _, info := range infos {
-			if node := g.c.nodes[name]; node != nil && namespaces[info.pod.Namespace] {
-				yield(info.pod, node)
-			}
+	g.eachArrival(g.moves.all, func(info *podInfo, node *v1.Node) {
+		if namespaces[info.pod.Namespace] {
+			yield(info.pod, node)
 		}
-	}
+	})
 }
 
 func podName(pod *v1.Pod) string { return pod.Namespace + "/" + pod.Name }

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -198,7 +199,7 @@ func TestTogether(t *testing.T) {
 	if got := c.Group([]*v1.Pod{s.db, second}, nil).Misfit("new"); got != want {
 		t.Errorf("together: %q, want %q", got, want)
 	}
-	if got := c.Group([]*v1.Pod{second}, []Move{{Pod: s.db, To: "new"}}).Misfit("new"); got != want {
+	if got := c.Group([]*v1.Pod{second}, moveTo(New(s), s.db, "new")).Misfit("new"); got != want {
 		t.Errorf("after a move: %q, want %q", got, want)
 	}
 }
@@ -213,7 +214,7 @@ func TestMoveOfAResizedPod(t *testing.T) {
 	has := v1.ResourceList{v1.ResourceCPU: resource.MustParse("2")}
 	resized.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "main", AllocatedResources: has, Resources: &v1.ResourceRequirements{Requests: has}}}
 	s.Pods["old"] = append(s.Pods["old"], resized)
-	if got := New(s).Group([]*v1.Pod{s.db}, []Move{{Pod: resized, To: "new"}}).Misfit("new"); got != "" {
+	if got := New(s).Group([]*v1.Pod{s.db}, moveTo(New(s), resized, "new")).Misfit("new"); got != "" {
 		t.Errorf("beside a pod that moves there: %q", got)
 	}
 	s.Pods["old"], s.Pods["new"], resized.Spec.NodeName = []*v1.Pod{s.db}, []*v1.Pod{resized}, "new"
@@ -232,7 +233,7 @@ func TestSpreadAfterPreemption(t *testing.T) {
 	s.db.Spec.TopologySpreadConstraints = []v1.TopologySpreadConstraint{{
 		MaxSkew: 1, TopologyKey: v1.LabelHostname, WhenUnsatisfiable: v1.DoNotSchedule, LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "db"}},
 	}}
-	moves := []Move{{Pod: moved, To: "new"}}
+	moves := moveTo(New(s), moved, "new")
 	if got, want := New(s).Group([]*v1.Pod{s.db}, moves).Misfit("new"), "would have too many of these pods"; !strings.HasPrefix(got, want) {
 		t.Errorf("beside the successor: %q, want %q", got, want)
 	}
@@ -257,7 +258,7 @@ func TestNewVolumeOfAMove(t *testing.T) {
 		Attacher: "sim", NodeName: "new", Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: new("pv")},
 	}}}}
 	s.csiNode.Spec.Drivers[0].Allocatable = &storagev1.VolumeNodeResources{Count: new(int32(2))}
-	if got, want := New(s).Group([]*v1.Pod{next}, []Move{{Pod: s.db, To: "new"}}).Misfit("new"), "may have 2 volumes of driver sim and has 2"; got != want {
+	if got, want := New(s).Group([]*v1.Pod{next}, moveTo(New(s), s.db, "new")).Misfit("new"), "may have 2 volumes of driver sim and has 2"; got != want {
 		t.Errorf("Misfit() = %q, want %q", got, want)
 	}
 }
@@ -273,5 +274,29 @@ func TestUnchecked(t *testing.T) {
 	got := strings.Join(Unchecked(pod), "; ")
 	if want := "scheduler volcano may have rules of its own; where its resource claims can be allocated; where ephemeral volume scratch can be made"; got != want {
 		t.Errorf("Unchecked() = %q, want %q", got, want)
+	}
+}
+
+func moveTo(c *Cluster, pod *v1.Pod, node string) *Moves {
+	moves := &Moves{}
+	c.AddMove(moves, pod, node)
+	return moves
+}
+
+func TestMoveThatIsTakenBackFreesItsPlaceOnlyInItsOwnCopy(t *testing.T) {
+	s := newFixture()
+	s.to.Status.Allocatable[v1.ResourcePods] = resource.MustParse(fmt.Sprint(len(s.Pods["new"]) + 1))
+	other := s.db.DeepCopy()
+	other.Name, other.UID = "other", "other"
+	moves := moveTo(New(s), other, "new")
+
+	clone := moves.Clone()
+	moves.Truncate(0)
+
+	if got := New(s).Group([]*v1.Pod{s.db}, moves).Misfit("new"); got != "" {
+		t.Errorf("without the move: %q", got)
+	}
+	if got := New(s).Group([]*v1.Pod{s.db}, clone).Misfit("new"); got == "" {
+		t.Error("the pod fits beside the move")
 	}
 }

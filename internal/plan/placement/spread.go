@@ -115,7 +115,7 @@ func (m *member) count(sp *spread) {
 
 	m.g.eachPod(map[string]bool{m.pod.Namespace: true}, func(pod *v1.Pod, node *v1.Node) {
 		// A pod that is being deleted does not count, but the successor of one does.
-		counts := pod.DeletionTimestamp == nil || m.g.left[pod.UID]
+		counts := pod.DeletionTimestamp == nil || m.g.hasLeft(pod)
 		if counts && sp.eligible[node.Name] {
 			sp.count[node.Labels[sp.TopologyKey]] += m.weight(sp, pod)
 		}
