@@ -160,11 +160,17 @@ func (l *ledger) view(v *volumeEntry, k volume.Key, f facts, now time.Time) View
 		view.Refs = append(view.Refs, ref)
 	}
 
+	// Only a node that needs the volume alone makes another wait. A share may be on thousands of nodes.
+	isContested := f.exclusive ||
+		slices.ContainsFunc(view.Refs, func(r Ref) bool { return r.Exclusive }) ||
+		slices.ContainsFunc(v.keys, func(o *keyEntry) bool { return o.exclusive })
+
 	for _, o := range v.keys {
-		if o.node != k.Node {
+		sameNodeID := o.nodeID != "" && o.nodeID == e.nodeID
+		matters := isContested || sameNodeID
+		if matters && o != e {
 			view.Others = append(view.Others, Other{
-				Node: o.node, State: o.state(), Exclusive: o.exclusive, SameNodeID: o.nodeID != "" && o.nodeID == e.nodeID,
-				Kept: o.kept(), InUse: o.inUse(),
+				Node: o.node, State: o.state(), Exclusive: o.exclusive, SameNodeID: sameNodeID, Kept: o.kept(), InUse: o.inUse(),
 			})
 		}
 	}

@@ -100,12 +100,7 @@ func (c *Controller) attachablePV(s step) (*v1.PersistentVolume, error) {
 // resolveUsers resolves VolumeAttachments that arrived before their PersistentVolume, and reports
 // whether there were any. One of them may have the volume on another node.
 func (c *Controller) resolveUsers(pv *v1.PersistentVolume) (found bool) {
-	for _, uid := range c.ledger.usersOf(pv.Name) {
-		va, _, resolved, ok := c.ledger.lookup(uid)
-		if !ok || resolved {
-			continue
-		}
-
+	for _, va := range c.ledger.unresolvedUsersOf(pv.Name) {
 		if res, err := c.resolve(va); err == nil {
 			c.ledger.observe(va, res)
 			c.enqueue(item{key: res.key}, true)

@@ -141,6 +141,18 @@ func (l *ledger) usersOf(pv string) []types.UID {
 	return uids
 }
 
+// unresolvedUsersOf lists those of them whose volume is not known yet.
+func (l *ledger) unresolvedUsersOf(pv string) (unresolved []*storagev1.VolumeAttachment) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, r := range l.byPV[pv] {
+		if !r.gone && !r.resolved {
+			unresolved = append(unresolved, r.va)
+		}
+	}
+	return unresolved
+}
+
 // pendingOn lists the node's keys that are not attached, not wanted, or whose volume has waiters.
 func (l *ledger) pendingOn(node string) []volume.Key {
 	l.mu.Lock()

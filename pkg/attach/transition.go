@@ -85,7 +85,7 @@ type View struct {
 	State State
 	// Refs are the VolumeAttachments of the key, in a stable order.
 	Refs []Ref
-	// Others are the other nodes of the volume.
+	// Others are the other nodes of the volume. If no node needs it exclusively, those with the same node ID suffice.
 	Others []Other
 	// Exclusive is true if a VolumeAttachment needs the volume on this node only.
 	Exclusive bool
