@@ -159,6 +159,15 @@ func BenchmarkGrowth(b *testing.B) {
 		}
 	})
 
+	growth.Compare(b, "the first round over nfs: volumes", 110, func(shares int) func() {
+		m := newMachineOfShares(b, shares, addShareOfKubelet)
+		return func() {
+			m.restart()
+			m.checkAll()
+			m.wantPassed(shares)
+		}
+	})
+
 	growth.Compare(b, "a later round", 110, func(volumes int) func() {
 		m := newFullMachine(b, volumes)
 		clk, stop := m.startMonitor()

@@ -18,12 +18,12 @@ import (
 const sharesPerNode = 100
 
 // newMachineOfShares has a pod for each NFS share. addShare publishes one, and returns its lines of the mount table.
-func newMachineOfShares(b *testing.B, addShare func(m *fullMachine, pod int, filesystem string) string) *fullMachine {
+func newMachineOfShares(b *testing.B, shares int, addShare func(m *fullMachine, pod int, filesystem string) string) *fullMachine {
 	m := &fullMachine{machine: newMachine(b)}
 	m.drivers = volume.ClusterDrivers(nil, nil)
 
 	var table strings.Builder
-	for pod := range sharesPerNode {
+	for pod := range shares {
 		filesystem := fmt.Sprintf("0:%d / PATH rw - nfs4 filer:/export/%d rw\n", 100+pod, pod)
 		table.WriteString(addShare(m, pod, filesystem))
 		m.addContainer(pod, filesystem)
@@ -45,14 +45,18 @@ func addShareOfKubelet(m *fullMachine, pod int, filesystem string) string {
 	return mountAt(filepath.Join(m.kubeletDir, dir), filesystem)
 }
 
-// cpuOfRound finds and checks all shares, and returns the CPU time that this took.
-func (m *fullMachine) cpuOfRound() time.Duration {
-	before := m.usedCPU()
+func (m *fullMachine) checkAll() {
 	found, err := m.volumes()
 	m.must(err)
 	for handle, targets := range found {
 		m.check(m.t.Context(), handle, targets, func() {})
 	}
+}
+
+// cpuOfRound finds and checks all shares, and returns the CPU time that this took.
+func (m *fullMachine) cpuOfRound() time.Duration {
+	before := m.usedCPU()
+	m.checkAll()
 	used := m.usedCPU() - before
 
 	m.wantPassed(sharesPerNode)
@@ -71,7 +75,7 @@ func BenchmarkNFSCost(b *testing.B) {
 	// Only the first round searches the containers for earlier mounts.
 	for _, round := range []string{"the first round", "a later round"} {
 		b.Run(round, func(b *testing.B) {
-			nfs, csi := newMachineOfShares(b, addShareOfKubelet), newMachineOfShares(b, addShareOfDriver)
+			nfs, csi := newMachineOfShares(b, sharesPerNode, addShareOfKubelet), newMachineOfShares(b, sharesPerNode, addShareOfDriver)
 			nfs.cpuOfRound()
 			csi.cpuOfRound()
 

@@ -40,9 +40,13 @@ type Observation struct {
 // entries are outages in the order in which they were added.
 type entries struct {
 	list []*status.PastOutage
-	// positions has those in list for each of keysOf.
-	positions map[string][]int
+	// positions has those in list for each of keysOf, by their node and for anyNode. A share may fail on thousands.
+	positions map[keyOnNode][]int
 }
+
+type keyOnNode struct{ key, node string }
+
+const anyNode = "*"
 
 // keysOf names what an outage is about: the claims, which outlast a pod, or else the pod.
 func keysOf(namespace, pod string, claims []string) (keys []string) {
@@ -59,7 +63,7 @@ func keysOf(namespace, pod string, claims []string) (keys []string) {
 // merge returns the stored outages with all that an observation adds. It changes nothing if it is repeated, so every
 // leader can merge what it sees, whatever an earlier one has stored.
 func merge(stored []status.PastOutage, seen Observation) []status.PastOutage {
-	all := &entries{positions: map[string][]int{}}
+	all := &entries{positions: map[keyOnNode][]int{}}
 	for _, e := range stored {
 		all.add(e)
 	}
@@ -88,26 +92,30 @@ func merge(stored []status.PastOutage, seen Observation) []status.PastOutage {
 func (all *entries) add(e status.PastOutage) *status.PastOutage {
 	e.Claims = e.Claims[:min(len(e.Claims), maxClaims)]
 	for _, key := range keysOf(e.Namespace, e.Pod, e.Claims) {
-		all.positions[key] = append(all.positions[key], len(all.list))
+		for _, at := range []keyOnNode{{key, e.From}, {key, anyNode}} {
+			all.positions[at] = append(all.positions[at], len(all.list))
+		}
 	}
 	all.list = append(all.list, &e)
 	return &e
 }
 
-// find returns the newest entry with one of the keys that matches, or nil.
-func (all *entries) find(keys []string, matches func(*status.PastOutage) bool) *status.PastOutage {
-	var positions []int
+// find returns the newest entry from a node that has one of the keys and matches, or nil.
+func (all *entries) find(keys []string, node string, matches func(*status.PastOutage) bool) *status.PastOutage {
+	newest := -1
 	for _, key := range keys {
-		positions = append(positions, all.positions[key]...)
-	}
-	slices.Sort(positions)
-
-	for _, i := range slices.Backward(positions) {
-		if matches(all.list[i]) {
-			return all.list[i]
+		for _, i := range slices.Backward(all.positions[keyOnNode{key, node}]) {
+			if matches(all.list[i]) {
+				newest = max(newest, i)
+				break
+			}
 		}
 	}
-	return nil
+
+	if newest < 0 {
+		return nil
+	}
+	return all.list[newest]
 }
 
 // lastedUntil reports whether an outage had not ended well before a time.
@@ -118,7 +126,7 @@ func lastedUntil(e *status.PastOutage, at time.Time) bool {
 // mergeMove completes the entry of the outage that a move has ended, or adds one.
 func (all *entries) mergeMove(m status.PastMove) {
 	for namespace, claims := range byNamespace(m.Claims) {
-		e := all.find(keysOf(namespace, "", claims), func(e *status.PastOutage) bool { return e.From == m.From && isOfMove(e, m) })
+		e := all.find(keysOf(namespace, "", claims), m.From, func(e *status.PastOutage) bool { return isOfMove(e, m) })
 		if e == nil {
 			e = all.add(status.PastOutage{Namespace: namespace, Claims: claims, From: m.From})
 		}
@@ -150,7 +158,13 @@ func isOfMove(e *status.PastOutage, m status.PastMove) bool {
 
 // mergeOutage returns the entry of a pod that is down, or nil if that outage is not worth one yet.
 func (all *entries) mergeOutage(o status.Outage) *status.PastOutage {
-	e := all.find(keysOf(o.Namespace, o.Name, o.Claims), func(e *status.PastOutage) bool { return continues(e, o) })
+	// A new leader may see only that the successor does not start, on its new node.
+	from := o.Node
+	if o.Failure == status.Stuck {
+		from = anyNode
+	}
+
+	e := all.find(keysOf(o.Namespace, o.Name, o.Claims), from, func(e *status.PastOutage) bool { return continues(e, o) })
 	if e == nil && !isWorthKeeping(o) {
 		return nil
 	}
@@ -176,7 +190,6 @@ func (all *entries) mergeOutage(o status.Outage) *status.PastOutage {
 
 // continues reports whether an outage is that of an entry about the same pod or claim.
 func continues(e *status.PastOutage, o status.Outage) bool {
-	// A new leader may see only that the successor does not start.
 	if o.Failure == status.Stuck {
 		isStuckAgain := e.Failure == status.Stuck && lastedUntil(e, o.Since)
 		return e.Ended.IsZero() || isStuckAgain
@@ -184,9 +197,9 @@ func continues(e *status.PastOutage, o status.Outage) bool {
 
 	// Once a pod has moved and recovered, a failure that begins later is another one.
 	if e.Way != "" && !e.Ended.IsZero() {
-		return e.From == o.Node && stamp(o.Since).Before(e.Ended)
+		return stamp(o.Since).Before(e.Ended)
 	}
-	return e.From == o.Node && lastedUntil(e, o.Since)
+	return lastedUntil(e, o.Since)
 }
 
 // isWorthKeeping leaves out a node that has only missed a few heartbeats, and a pod that is only slow to start.
@@ -208,10 +221,10 @@ func findEnd(e *status.PastOutage, seen Observation) time.Time {
 
 // Join returns the outages of several installations, the oldest first. Each of them records a pod that has its volumes.
 func Join(outages []status.PastOutage) (joined []status.PastOutage) {
-	all := &entries{positions: map[string][]int{}}
+	all := &entries{positions: map[keyOnNode][]int{}}
 	for _, next := range slices.SortedFunc(slices.Values(outages), compare) {
-		e := all.find(keysOf(next.Namespace, next.Pod, next.Claims), func(e *status.PastOutage) bool {
-			return e.From == next.From && (e.Ended.IsZero() || next.Failed.Before(e.Ended))
+		e := all.find(keysOf(next.Namespace, next.Pod, next.Claims), next.From, func(e *status.PastOutage) bool {
+			return e.Ended.IsZero() || next.Failed.Before(e.Ended)
 		})
 
 		switch {
