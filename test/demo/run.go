@@ -63,7 +63,9 @@ func run(ctx context.Context, out, scenario string, keep bool) (err error) {
 	}
 
 	result := &Result{Started: time.Now()}
-	cfg = withoutFenceTests(cfg)
+	if scenario != "" {
+		cfg = withoutFenceTests(cfg, "This scenario runs no test of its fence")
+	}
 	cfg.Dir = dir
 	cfg.AuditLog = filepath.Join(dir, "audit.log")
 	// The default scene fits one screen, so it prints nothing about the start and the audit log.
@@ -110,10 +112,9 @@ func run(ctx context.Context, out, scenario string, keep bool) (err error) {
 	return nil
 }
 
-// withoutFenceTests turns requireProof off, and says so. A real test would make each scenario longer, and the demo
-// shows no pass that it has not earned.
-func withoutFenceTests(cfg rig.Config) rig.Config {
-	fmt.Println("The demo runs no test of its fence, so it turns requireProof off, which is unsafe in a real cluster.")
+// withoutFenceTests turns requireProof off, and says why. The demo shows no pass that it has not earned.
+func withoutFenceTests(cfg rig.Config, why string) rig.Config {
+	fmt.Printf("%s, so requireProof is off. That is unsafe in a real cluster.\n", why)
 	cfg.AcceptUntested = true
 	return cfg
 }

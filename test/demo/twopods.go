@@ -13,20 +13,21 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/nodectl"
 )
 
-// tolerationSeconds replaces Kubernetes' 300 s, after which a pod on a dead node becomes Terminating.
-const tolerationSeconds int64 = 20
+// silence is the scene's failover.nodeFailure.
+const silence = "5s"
 
 // twoPodsWorld introduces the default scene, and returns its cluster.
 func twoPodsWorld(canMount bool) rig.Config {
 	cfg := rig.Config{
 		Nodes: 3, Replicas: 2, Health: "none",
-		Values: append(rig.ReplicasAvoid(firstNode), "failover.mode=enforce", "failover.fence=detach"),
+		Values: append(rig.ReplicasAvoid(firstNode), "failover.mode=enforce", "failover.fence=detach", "failover.nodeFailure="+silence),
 	}
 
 	fmt.Println("Starting a real control plane, three virtual nodes and a simulated CSI driver.")
-	fmt.Println("ha-sidecar runs as the driver's sidecar, with the detach fence.")
+	fmt.Printf("ha-sidecar runs as the driver's sidecar, with the detach fence and nodeFailure=%s.\n", silence)
 	if canMount {
 		cfg.Installed = true
+		cfg.Untested = true
 		fmt.Println("Helm installs both as pods, and the driver mounts its volumes.")
 	} else {
 		cfg.NodeDriverArgs = []string{"--sockets"}
@@ -35,8 +36,8 @@ func twoPodsWorld(canMount bool) rig.Config {
 		// No kubelet restarts a replica that has lost its Lease while the machine was busy.
 		cfg.Values = append(cfg.Values, "leaderElection.leaseDuration=60s", "leaderElection.renewDeadline=45s")
 		fmt.Println("Without root and /dev/fuse, both are processes, not pods, and volumes are sockets, not mounts.")
+		cfg = withoutFenceTests(cfg, "The test of the fence cannot run here")
 	}
-	fmt.Printf("One timer is shortened: the pods tolerate a dead node for %d s, not 300 s.\n", tolerationSeconds)
 	return cfg
 }
 
@@ -58,14 +59,19 @@ func playTwoPods(ctx context.Context, world *rig.Rig, _ bool, result *Result) (f
 	}
 	c.uids = []string{string(old.UID)}
 	result.Provisioned = c.took
-	fmt.Printf("Each pod appends to a file. %s has opted out, and is left to Kubernetes.\n", left.Name)
+	if world.RequiresProof() {
+		if err := c.testFence(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	fmt.Printf("\nEach pod appends to a file. %s has opted out, and is left to Kubernetes.\n", left.Name)
 	if err := c.printPods(ctx); err != nil {
 		return nil, err
 	}
 
-	scene, err := c.measureFailover(ctx, "A node is cut off under two pods", offSteps, func(node string) error {
+	scene, err := c.measureFailover(ctx, "A node is cut off under two pods", cutOffSteps, func(node string) error {
 		fmt.Printf("\n%s is cut off from the cluster. Its pods still reach the storage, and go on writing.\n", node)
-		fmt.Println("Kubernetes gives the node up about a minute after its last heartbeat.")
 		return cutOff(ctx, c.node(node))
 	})
 	result.Scenes = append(result.Scenes, scene)
@@ -73,6 +79,9 @@ func playTwoPods(ctx context.Context, world *rig.Rig, _ bool, result *Result) (f
 		return nil, err
 	}
 	fmt.Printf("ha-sidecar has had the storage detach the volume of %s, and only then moved the pod.\n", old.Name)
+	if err := c.printOutcome(ctx); err != nil {
+		return nil, err
+	}
 
 	if err := c.awaitRefusals(ctx, c.node(scene.From), string(old.UID)); err != nil {
 		return nil, err
@@ -84,17 +93,10 @@ func playTwoPods(ctx context.Context, world *rig.Rig, _ bool, result *Result) (f
 		return nil, err
 	}
 
-	if err := c.awaitTerminating(ctx, left); err != nil {
-		return nil, err
-	}
 	if err := c.printPods(ctx); err != nil {
 		return nil, err
 	}
-	fmt.Printf("%s gets no successor until %s returns or an administrator acts.\n", left.Name, scene.From)
-
-	if err := c.printLastMove(ctx, old.Name); err != nil {
-		return nil, err
-	}
+	fmt.Printf("Kubernetes keeps %s on %s, until that node returns or an administrator acts.\n", left.Name, scene.From)
 	return c.hints(ctx, c.reconnectHint(scene.From)), nil
 }
 
@@ -104,13 +106,6 @@ func cutOff(ctx context.Context, node *rig.Node) error {
 		return err
 	}
 	return node.Agent.Inject(ctx, nodectl.Partition)
-}
-
-func (c *workloads) awaitTerminating(ctx context.Context, pod *v1.Pod) error {
-	return c.world.Await(ctx, pod.Name+" is Terminating", func() bool {
-		now := c.world.Pod(rig.Namespace, pod.Name)
-		return now != nil && now.UID == pod.UID && now.DeletionTimestamp != nil
-	})
 }
 
 // startOnFirstNode creates a claim and a StatefulSet of that name, and waits until its pod writes.
@@ -128,9 +123,6 @@ func (c *workloads) startOnFirstNode(ctx context.Context, name string) (*v1.Pod,
 	if name == plain {
 		template.Annotations[volume.ScopeKey] = "disabled"
 	}
-	template.Spec.Tolerations = []v1.Toleration{{
-		Key: v1.TaintNodeUnreachable, Operator: v1.TolerationOpExists, Effect: v1.TaintEffectNoExecute, TolerationSeconds: new(tolerationSeconds),
-	}}
 	pod, err := c.world.RunStatefulSet(ctx, name, template)
 	if err != nil {
 		return nil, err
@@ -156,21 +148,5 @@ func (c *workloads) printPods(ctx context.Context) error {
 			fmt.Printf("%-10s%-14s%s\n", columns[name], columns[status], columns[node])
 		}
 	}
-	return nil
-}
-
-// printLastMove waits until the plugin's status has the timeline of the pod's move, and prints that part.
-func (c *workloads) printLastMove(ctx context.Context, pod string) error {
-	const heading = "Last move:"
-	var timeline string
-	if err := c.world.Await(ctx, "status shows the move of "+pod, func() (found bool) {
-		screen, err := c.world.Status(ctx, "--namespace="+rig.Namespace, "pod/"+pod)
-		_, timeline, found = strings.Cut(screen.Text, heading)
-		return err == nil && found
-	}); err != nil {
-		return err
-	}
-	timeline, _, _ = strings.Cut(timeline, "\n\n")
-	fmt.Printf("\n$ kubectl ha-sidecar status pod/%s   # its timeline\n%s\n", pod, strings.TrimSpace(heading+timeline))
 	return nil
 }

@@ -10,16 +10,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
-// playQuickly plays the default scene in a cluster that gives a node up after 15 s.
+// playQuickly plays the default scene with kubelets whose Leases are late sooner.
 func playQuickly(t *testing.T, cfg rig.Config) error {
 	t.Helper()
-	cfg = withoutFenceTests(cfg)
 	cfg.Dir = rig.TempDir(t)
 	cfg.AuditLog = filepath.Join(cfg.Dir, "audit.log")
-	cfg.NodeArgs = []string{"--lease-renew-interval=2s"}
-	cfg.ClusterArgs = []string{"kube-controller-manager=--node-monitor-grace-period=15s"}
-	// The rig turns this wait off along with the shorter timer. The scene must not need that.
-	cfg.Values = append(cfg.Values, "failover.reconnectTimeout=1h")
+	cfg.NodeArgs = []string{"--lease-duration=16s"}
 	world := rig.StartTest(rig.Context(t, bound), t, cfg)
 
 	if _, err := playTwoPods(t.Context(), world, false, &Result{}); err != nil {
@@ -40,15 +36,18 @@ func TestDemoMovesAPodWithMounts(t *testing.T) {
 
 func TestDemoFailsIfTheFenceDoesNothing(t *testing.T) {
 	t.Parallel()
-	for name, canMount := range map[string]bool{"with mounts": true, "without mounts": false} {
+	for name, tc := range map[string]struct {
+		canMount bool
+		want     error
+	}{"with mounts": {true, errFenceTest}, "without mounts": {false, errDamaged}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cfg := twoPodsWorld(canMount)
+			cfg := twoPodsWorld(tc.canMount)
 			// With this flag, the driver acknowledges a detach and revokes nothing.
 			cfg.DriverArgs = append(cfg.DriverArgs, "--network-fence")
 
-			if err := playQuickly(t, cfg); !errors.Is(err, errDamaged) {
-				t.Errorf("the demo has ended with %v, want that the file is damaged", err)
+			if err := playQuickly(t, cfg); !errors.Is(err, tc.want) {
+				t.Errorf("the demo has ended with %v, want that %v", err, tc.want)
 			}
 		})
 	}

@@ -205,14 +205,15 @@ func TestKK85221_KK120328_NodeRenewsItsLease(t *testing.T) {
 // is back with the next renewal.
 func TestNodeFailsByItsLease(t *testing.T) {
 	run(t, func(cfg *Config) { cfg.Silence = 10 * time.Second }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
-		r.renew("n1")
+		const lateAfter, silence = 12 * time.Second, 10 * time.Second
+		r.setLease("n1", t0.Add(time.Minute), 40)
 		failed := func(want bool) {
 			t.Helper()
 			if got, err := r.monitor.NodeFailed(r.ctx, "n1"); got != want || err != nil {
 				t.Errorf("failed %v, %v, want %v", got, err, want)
 			}
 		}
-		r.sleep(DefaultLeaseGrace - time.Second + time.Millisecond)
+		r.sleep(lateAfter + silence - time.Second + time.Millisecond)
 		r.wantVerdicts()
 		r.sleep(2*time.Second + time.Millisecond)
 		r.wantVerdicts(confirmedOnN1)

@@ -28,6 +28,9 @@ const storageCluster = "one"
 
 func (cfg Config) storesPasses() bool { return !cfg.Untested && !cfg.AcceptUntested }
 
+// RequiresProof reports whether ha-sidecar uses a fence only after its test.
+func (r *Rig) RequiresProof() bool { return !r.cfg.AcceptUntested }
+
 // proofValues are the chart's values for Config.AcceptUntested.
 func (r *Rig) proofValues() []string {
 	if r.cfg.AcceptUntested {

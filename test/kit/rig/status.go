@@ -31,20 +31,37 @@ type Screen struct {
 	ExitCode int
 }
 
-// Status runs the plugin's status as the cluster's administrator. On real nodes kubectl starts it, and it finds the
-// leader itself. On virtual nodes the leader may be a process without a pod, so there it gets the leader's address.
-func (r *Rig) Status(ctx context.Context, args ...string) (Screen, error) {
+// PluginCommand returns a run of the plugin as the cluster's administrator. On real nodes kubectl starts it.
+func (r *Rig) PluginCommand(ctx context.Context, args ...string) (*exec.Cmd, error) {
 	plugin, err := Program(Plugin)
+	if err != nil {
+		return nil, err
+	}
+	if !r.cfg.Real {
+		return exec.CommandContext(ctx, plugin, slices.Concat(args, []string{"--kubeconfig=" + r.Cluster.Kubeconfig()})...), nil
+	}
+
+	cmd := r.Cluster.Command(ctx, append([]string{"kubectl", "ha-sidecar"}, args...)...)
+	cmd.Env = append(cmd.Env, "PATH="+filepath.Dir(plugin)+":"+os.Getenv("PATH"))
+	return cmd, nil
+}
+
+// StatusCommand is PluginCommand for status. On virtual nodes the leader may be a process without a pod, so there it
+// gets the leader's address.
+func (r *Rig) StatusCommand(ctx context.Context, args ...string) (*exec.Cmd, error) {
+	if !r.cfg.Real {
+		args = append([]string{"--address=" + r.statusAddress(ctx)}, args...)
+	}
+	return r.PluginCommand(ctx, append([]string{"status"}, args...)...)
+}
+
+// Status runs StatusCommand to its end.
+func (r *Rig) Status(ctx context.Context, args ...string) (Screen, error) {
+	cmd, err := r.StatusCommand(ctx, args...)
 	if err != nil {
 		return Screen{}, err
 	}
-	var cmd *exec.Cmd
-	if r.cfg.Real {
-		cmd = r.Cluster.Command(ctx, append([]string{"kubectl", "ha-sidecar", "status"}, args...)...)
-		cmd.Env = append(cmd.Env, "PATH="+filepath.Dir(plugin)+":"+os.Getenv("PATH"))
-	} else {
-		cmd = exec.CommandContext(ctx, plugin, append([]string{"status", "--kubeconfig=" + r.Cluster.Kubeconfig(), "--address=" + r.statusAddress(ctx)}, args...)...)
-	}
+
 	out, err := cmd.CombinedOutput()
 	if err != nil && cmd.ProcessState.ExitCode() < 0 {
 		return Screen{}, fmt.Errorf("running the plugin: %w", errors.Join(err, context.Cause(ctx)))
