@@ -46,14 +46,14 @@ bench-monitor: $(RIG) mkfs
 ##
 ## Against Kubernetes' own code. All but cache need Linux.
 
-##   attach          Attach and detach against external-attacher. 25 min.
-bench-attach: $(RIG) $(BIN)/csi-attacher $(BIN)/benchattach
-	@$(BIN)/benchattach --out bench-out
+##   attach          Attach and detach against external-attacher. 25 min. K8S=1.37.
+bench-attach: kubernetes $(RIG_PROGRAMS) $(BIN)/csi-attacher $(BIN)/benchattach
+	@$(BIN)/benchattach --out bench-out $(ARGS)
 
 ##   provision       Provisioning against external-provisioner. 30 min.
-##                   ONLY=TUNED,MEMORY SIDES=ours,peer run a part.
-bench-provision: $(BIN)/ha-sidecar $(BIN)/localcluster newest-kubernetes $(BIN)/csi-provisioner $(BIN)/benchprovision
-	@$(BIN)/benchprovision --out bench-out $(if $(ONLY),--only=$(ONLY)) $(if $(SIDES),--sides=$(SIDES))
+##                   ONLY=TUNED,MEMORY SIDES=ours,peer run a part. ARGS=--runs=5 K8S=1.37.
+bench-provision: $(BIN)/ha-sidecar $(BIN)/localcluster kubernetes $(BIN)/csi-provisioner $(BIN)/benchprovision
+	@$(BIN)/benchprovision --out bench-out $(if $(ONLY),--only=$(ONLY)) $(if $(SIDES),--sides=$(SIDES)) $(ARGS)
 
 ##   resize          Expansions and snapshots against external-resizer and external-snapshotter. 5 min.
 ##                   ARGS=--runs=1 is shorter.
@@ -71,6 +71,10 @@ bench-cache: $(BIN)/benchcache
 
 ##
 ## Without a cluster.
+##   silence         Which outages get a node fenced with each value of nodeFailure, in the model. 1 min.
+bench-silence:
+	CGO_ENABLED=0 $(GO) test -vet=off -v -count=1 -run TestWhichOutagesAreFenced ./test/suites/model
+
 ##   growth          The CPU of each feature that has a growth_test.go, at a usual size and at ten times that. 5 min.
 ##                   Needs Linux.
 bench-growth:

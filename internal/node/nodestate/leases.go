@@ -86,8 +86,8 @@ type Leases struct {
 	evidence volume.NodeEvidence
 	// mayFailEarly has the nodes whose kubelet ports do not answer while most others do, except those behind a firewall.
 	mayFailEarly sets.Set[string]
-	// others is since when the nodes that do not count as failing have been heard from.
-	others heardSince
+	// others is since when the nodes that do not count as failing have been seen to run.
+	others seenSince
 	// evidenceStands is true while all nodes renew in time and no probe has ended, so that evidence is still current.
 	evidenceStands bool
 
@@ -304,7 +304,7 @@ func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 	l.evidence.Machines = l.findMachines(now)
 	l.evidence.Rebooting = l.findRebooting(now)
 	l.evidence.Reconnecting = l.findReconnecting(l.evidence, now)
-	l.others = l.findHeardSince(now)
+	l.others = l.findSeenSince(now)
 
 	var overdue []string
 	for node, seen := range l.seen {

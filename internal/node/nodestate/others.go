@@ -12,8 +12,8 @@ import (
 // othersWait bounds that wait, for kubelets that seldom renew. It outlasts Kubernetes' default node grace period.
 const othersWait = time.Minute
 
-// heardSince has the times since which every node that the limits do not count has shown that it runs.
-type heardSince struct {
+// seenSince has the times since which every node that the limits do not count has shown that it runs.
+type seenSince struct {
 	// renewed counts only the renewals of their Leases.
 	renewed time.Time
 	// answered also counts the connections that their kubelets' ports have accepted.
@@ -50,8 +50,8 @@ func (l *Leases) othersHaveAnswered(name string, now time.Time) bool {
 	return l.hasBeenSilent(name, now) && !l.others.answered.Before(l.ports[name].missedSince)
 }
 
-func (l *Leases) findHeardSince(now time.Time) heardSince {
-	since := heardSince{renewed: now, answered: now}
+func (l *Leases) findSeenSince(now time.Time) seenSince {
+	since := seenSince{renewed: now, answered: now}
 	for name, seen := range l.seen {
 		if l.expired(name, seen, now) || Reported(l.node(name)).GivenUp() {
 			continue
@@ -60,16 +60,16 @@ func (l *Leases) findHeardSince(now time.Time) heardSince {
 		if seen.at.Before(since.renewed) {
 			since.renewed = seen.at
 		}
-		if at := l.lastHeardFrom(name); at.Before(since.answered) {
+		if at := l.lastSeenRunning(name); at.Before(since.answered) {
 			since.answered = at
 		}
 	}
 	return since
 }
 
-// lastHeardFrom returns when a node last renewed its Lease, or its port accepted a connection. A refusal does not
+// lastSeenRunning returns when a node last renewed its Lease, or its port accepted a connection. A refusal does not
 // count, because the kubelet has exited then, and its node is about to count as failing.
-func (l *Leases) lastHeardFrom(name string) time.Time {
+func (l *Leases) lastSeenRunning(name string) time.Time {
 	renewedAt := l.seen[name].at
 	if p := l.ports[name]; p.accepts() && p.probedAt.After(renewedAt) {
 		return p.probedAt

@@ -150,7 +150,7 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 		return due
 	}
 
-	due = slices.Concat(due, l.findDueWitnesses(witnessEvery, now), l.findUnheardSince(rollCallSince))
+	due = slices.Concat(due, l.findDueWitnesses(witnessEvery, now), l.findUnseenSince(rollCallSince))
 	slices.Sort(due)
 	return slices.Compact(due)
 }
@@ -163,11 +163,11 @@ func (l *Leases) findDueWitnesses(interval time.Duration, now time.Time) []strin
 	})
 }
 
-// findUnheardSince returns the nodes for whose next renewal a silent node would have to wait, unless they are probed.
+// findUnseenSince returns the nodes for whose next renewal a silent node would have to wait, unless they are probed.
 // The witnesses are only a sample, and a lost rack may have none.
-func (l *Leases) findUnheardSince(since time.Time) (names []string) {
+func (l *Leases) findUnseenSince(since time.Time) (names []string) {
 	for name, p := range l.ports {
-		if p.accepts() && l.lastHeardFrom(name).Before(since) {
+		if p.accepts() && l.lastSeenRunning(name).Before(since) {
 			names = append(names, name)
 		}
 	}

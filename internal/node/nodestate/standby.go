@@ -56,7 +56,7 @@ func (l *Leases) StandBy(now time.Time) (standsBy bool) {
 	l.standby.down = down
 
 	if !l.isAtRest(now) {
-		l.others = l.findHeardSince(now)
+		l.others = l.findSeenSince(now)
 		l.forgetDeleted(now)
 	}
 	return true
@@ -97,5 +97,5 @@ func (l *Leases) Lead(now time.Time) {
 	clear(l.seen)
 	clear(l.ports)
 	l.sorted = nil
-	l.others = heardSince{}
+	l.others = seenSince{}
 }

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -91,6 +92,49 @@ func TestOutageBelowTheValueIsNeverFenced(t *testing.T) {
 			})
 		}
 	}
+}
+
+// This logs the table of make bench NAME=silence. Each outage begins once in each second of the Lease's period.
+func TestWhichOutagesAreFenced(t *testing.T) {
+	for _, row := range []struct {
+		value         string
+		quickKubelets bool
+	}{{"notready", false}, {"38s", false}, {"lease", false}, {"5s", false}, {"5s", true}} {
+		s := threeMachines(nodeFailureFlag + row.value)
+		s.idle = false
+		s.quickKubelets = row.quickKubelets
+
+		var cells []string
+		for _, seconds := range []time.Duration{4, 9, 15, 20, 30, 37, 45, 60} {
+			lasts := seconds * time.Second
+			fenced, tries := countFencedOutages(t, s, lasts)
+			cells = append(cells, fmt.Sprintf("%v: %d of %d", lasts, fenced, tries))
+
+			silence := s.silenceToFail()
+			isSafe := lasts < cmp.Or(silence, silenceCostsAfter)
+			isFatal := silence > 0 && lasts >= silence+fencedAbove
+			if isSafe && fenced > 0 || isFatal && fenced < tries {
+				t.Errorf("with %s, %d of %d outages of %v are fenced", row.value, fenced, tries, lasts)
+			}
+		}
+		t.Logf("%s, quick kubelets %t: %s", row.value, row.quickKubelets, strings.Join(cells, ", "))
+	}
+}
+
+func countFencedOutages(t *testing.T, s setup, lasts time.Duration) (fenced, tries int) {
+	t.Helper()
+	for age := time.Duration(0); age < (&machine{quick: s.quickKubelets}).renewInterval(); age += time.Second {
+		play(t, s, func(w *world) {
+			w.spreadRenewals()
+			w.interruptAtLeaseAge(age, lasts)
+
+			tries++
+			if w.storage.fences > 0 {
+				fenced++
+			}
+		})
+	}
+	return fenced, tries
 }
 
 // The probes for another node's sake find the silence at once, and the Lease is late already.
