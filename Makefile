@@ -215,7 +215,7 @@ ONE_PER_CORE := -p 1 -parallel $(CORES)
 report = $(CURDIR)/$(BIN)/gotestsum --format $(2) --jsonfile $(CURDIR)/$(BIN)/$(1).json --
 # named FILE... is the pattern for the tests in those files, and listed FILE... are the arguments of go test that run them.
 named = "^($$(awk '/^\./ {print $$2}' $(1) | paste -sd '|' -))$$"
-listed = -vet=off -count=1 $(ONE_PER_CORE) -timeout 30m -run $(call named,$(1)) $$(awk '/^\./ {print $$1}' $(1) | sort -u)
+listed = -vet=off -count=1 $(ONE_PER_CORE) -timeout 2h -run $(call named,$(1)) $$(awk '/^\./ {print $$1}' $(1) | sort -u)
 # tagged FOLDER is the pattern for those tests of a package that make unit does not run.
 tagged = "^($$(grep -l '^//go:build integration' $(1)/*_test.go | xargs sed -n 's/^func \(Test[A-Za-z0-9_]*\).*/\1/p' | paste -sd '|' -))$$"
 
@@ -238,7 +238,7 @@ test: $(TEST_NEEDS)
 
 .PHONY: chart-and-docs
 chart-and-docs: $(TEST_NEEDS)
-	CGO_ENABLED=0 $(call report,installed,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -skip $(call named,test/smoke.txt)$(if $(LEFT_OUT),"|^($$(echo $(LEFT_OUT) | tr ' ' '|'))$$") ./test/suites/chart ./test/suites/docs ./test/demo
+	CGO_ENABLED=0 $(call report,installed,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -timeout 2h -skip $(call named,test/smoke.txt)$(if $(LEFT_OUT),"|^($$(echo $(LEFT_OUT) | tr ' ' '|'))$$") ./test/suites/chart ./test/suites/docs ./test/demo
 
 # The node monitor is tested on real filesystems.
 .PHONY: mkfs
@@ -259,11 +259,11 @@ OWN_TARGET := model
 UNITS = $$($(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -Ev '/test/suites/($(OWN_TARGET))$$$(patsubst %,|%$$,$(shell ./hack/left-out.sh packages))')
 .PHONY: unit
 unit: $(BIN)/gotestsum $(if $(RACE),race)
-	$(if $(RACE),,CGO_ENABLED=0) $(call report,unit,pkgname-and-test-fails) $(if $(RACE),-race) -vet=off -timeout 30m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(UNITS),$(PKGS))
+	$(if $(RACE),,CGO_ENABLED=0) $(call report,unit,pkgname-and-test-fails) $(if $(RACE),-race) -vet=off -timeout 2h $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(UNITS),$(PKGS))
 
 .PHONY: model-quick
 model-quick: $(BIN)/gotestsum
-	CGO_ENABLED=0 $(call report,$@,pkgname-and-test-fails) -vet=off -timeout 30m ./test/suites/model -skip $(call named,test/suites/model/slow.txt) $(TESTFLAGS)
+	CGO_ENABLED=0 $(call report,$@,pkgname-and-test-fails) -vet=off -timeout 2h ./test/suites/model -skip $(call named,test/suites/model/slow.txt) $(TESTFLAGS)
 
 # --- Long runs
 

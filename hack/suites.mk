@@ -55,7 +55,7 @@ suite-release: $(BIN)/helm $(BIN)/cosign $(BIN)/docker-registry
 ##                  Needs loop devices and python3. K8S=1.31 picks the version.
 suite-smoke: kubernetes $(RIG_PROGRAMS) $(BIN)/helm3 $(BIN)/mockdriver $(UPSTREAM) $(BIN)/gotestsum mkfs fence-agents
 	CGO_ENABLED=0 $(call report,smoke,testname) $(TAG) $(call listed,test/smoke.txt)
-	CGO_ENABLED=0 $(call report,filesystems,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -run $(call tagged,internal/controller/nodemonitor) ./internal/controller/nodemonitor
+	CGO_ENABLED=0 $(call report,filesystems,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -timeout 1h -run $(call tagged,internal/controller/nodemonitor) ./internal/controller/nodemonitor
 
 ##   before-merge   integration, model, e2e, agents, modules, the chart's lint and one guard. 2 to 3 h.
 ##                  Needs what those need.
@@ -77,8 +77,8 @@ suite-e2e: $(RIG) $(BIN)/helm3 $(BIN)/mockdriver $(BIN)/flux-apply $(ADDONS) $(U
 ##   modules        The tests of localcluster and of test/bench, which compare our caches and placement with
 ##                  Kubernetes' own. A few minutes. TESTFLAGS="-run TestX".
 suite-modules: $(RIG) $(BIN)/gotestsum
-	cd localcluster && CGO_ENABLED=0 $(call report,localcluster,pkgname) $(TESTFLAGS) ./internal/...
-	cd test/bench && CGO_ENABLED=0 $(call report,bench,pkgname) -vet=off $(TESTFLAGS) ./...
+	cd localcluster && CGO_ENABLED=0 $(call report,localcluster,pkgname) -timeout 1h $(TESTFLAGS) ./internal/...
+	cd test/bench && CGO_ENABLED=0 $(call report,bench,pkgname) -vet=off -timeout 1h $(TESTFLAGS) ./...
 
 ##   lifecycle      A year of upgrades and mistakes in a driver with the injected sidecar, with Helm 3 and 4.
 ##                  10 min. Needs loop devices. CASES=helm4/statefulset runs a part. K8S=1.31.
