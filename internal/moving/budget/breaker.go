@@ -6,6 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -14,9 +15,6 @@ const maxPause = time.Hour
 
 // EarlyTrialAfter is how long pods whose volumes return errors wait for a limit, before one of them is tried.
 const EarlyTrialAfter = 30 * time.Second
-
-// ReturnWithin is how long after the others a healthy node may take to come back from a mass failure.
-const ReturnWithin = time.Minute
 
 // Breaker is the circuit breaker. The zero value is closed.
 type Breaker struct {
@@ -62,7 +60,7 @@ func (b Breaker) next(now time.Time, cooldown time.Duration, d Domain, underWay 
 	calm := !d.exceedsLimit() && underWay == 0
 	b.Calm = heldSince(b.Calm, now, calm)
 	// A trial finds out whether the storage works. If only a few dead nodes are left, none is needed.
-	if len(d.Lost) == 0 && hasLasted(b.Calm, now, min(cooldown, ReturnWithin)) {
+	if len(d.Lost) == 0 && hasLasted(b.Calm, now, min(cooldown, nodestate.ReturnWithin)) {
 		return Breaker{}
 	}
 
@@ -88,7 +86,7 @@ func (b Breaker) withoutTrials(now time.Time, d Domain) Breaker {
 	}
 
 	b.Calm = heldSince(b.Calm, now, !d.exceedsLimit())
-	if !b.Open || hasLasted(b.Calm, now, ReturnWithin) {
+	if !b.Open || hasLasted(b.Calm, now, nodestate.ReturnWithin) {
 		return Breaker{}
 	}
 	return b

@@ -68,7 +68,7 @@ type Observation struct {
 	Unconfirmed []string
 	// Reconnecting are the nodes whose kubelets seem to have lost only the API server of a dead machine.
 	Reconnecting []string
-	// JustReturned is how many nodes have been Ready for less than ReturnWithin.
+	// JustReturned is how many nodes have been Ready for less than nodestate.ReturnWithin.
 	JustReturned int
 	// Paths has an entry for each storage with a volume that is reported to fail.
 	Paths map[move.Storage]Paths

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -237,7 +238,7 @@ func (b *Budget) CheckMassFailure(r Request) (findings move.Findings) {
 	return findings
 }
 
-func (b *Budget) timeToReturn() time.Duration { return min(b.limits.Cooldown, ReturnWithin) }
+func (b *Budget) timeToReturn() time.Duration { return min(b.limits.Cooldown, nodestate.ReturnWithin) }
 
 func (b *Budget) awaitReturns(circuit Circuit) move.Findings {
 	until := b.ledger.Breakers[circuit].Calm.Add(b.timeToReturn())
@@ -323,7 +324,7 @@ func (b *Budget) FailingStorage() map[move.Storage]move.Finding {
 
 // Deadline is when a circuit breaker may change without a change in the cluster, or zero.
 func (b *Budget) Deadline() (at time.Time) {
-	times := []time.Time{b.ledger.Machines.Calm.Add(ReturnWithin)}
+	times := []time.Time{b.ledger.Machines.Calm.Add(nodestate.ReturnWithin)}
 	for _, breaker := range b.ledger.Breakers {
 		times = append(times, breaker.Until, breaker.Calm.Add(b.timeToReturn()), breaker.Calm.Add(b.limits.Cooldown))
 	}

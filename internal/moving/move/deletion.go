@@ -34,7 +34,10 @@ func MayShareName(pod *v1.Pod) bool {
 	return owner == nil || !slices.Contains([]string{"apps/v1/ReplicaSet", "apps/v1/DaemonSet", "batch/v1/Job"}, owner.APIVersion+"/"+owner.Kind)
 }
 
-// DeletionTime returns when a terminating pod was first deleted.
+// StopsWithin is how long after its grace period a deleted pod may remain before it counts as unable to stop.
+const StopsWithin = 30 * time.Second
+
+// DeletionTime returns when a terminating pod was first deleted. Services have sent it no new request since.
 func DeletionTime(pod *v1.Pod) time.Time {
 	return pod.DeletionTimestamp.Add(-time.Duration(ptr.Deref(pod.DeletionGracePeriodSeconds, 0)) * time.Second)
 }

@@ -51,7 +51,7 @@ func (l *Leases) reconnectDeadline(name string, state State, now time.Time) time
 	l.record(name, seen)
 
 	// Reconnecting kubelets open no circuit breaker, which would give the last of them time to follow the others.
-	afterOthers := l.reconnectedAt.Add(min(returnWithin, l.cfg.ReconnectTimeout))
+	afterOthers := l.reconnectedAt.Add(min(ReturnWithin, l.cfg.ReconnectTimeout))
 	return slices.MaxFunc([]time.Time{seen.unknownAt.Add(l.cfg.ReconnectTimeout), afterOthers, l.silenceEndsAt(seen)}, time.Time.Compare)
 }
 

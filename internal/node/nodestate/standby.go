@@ -8,8 +8,8 @@ import "time"
 const (
 	// standbyWarmUp is how long a standby must have observed. It covers an election, and a renewal of each Lease before it.
 	standbyWarmUp = 30 * time.Second
-	// returnWithin is how long after the others a healthy node may take to come back from a mass failure.
-	returnWithin = time.Minute
+	// ReturnWithin is how long after the others a healthy node may take to come back from a mass failure.
+	ReturnWithin = time.Minute
 )
 
 // standby is what decides whether a new leader may rely on its earlier observations.
@@ -50,7 +50,7 @@ func (l *Leases) StandBy(now time.Time) (standsBy bool) {
 	case l.standby.checkedAt.IsZero():
 		l.standby.reliableFrom = now.Add(standbyWarmUp)
 	case l.standby.hasGap(now), areMostDown || oneOfSeveralReturns:
-		l.standby.reliableFrom = now.Add(returnWithin)
+		l.standby.reliableFrom = now.Add(ReturnWithin)
 	}
 	l.standby.checkedAt = now
 	l.standby.down = down

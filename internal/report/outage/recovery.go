@@ -161,7 +161,7 @@ func (t *Tracker) runsTwice(o outage, successors []*v1.Pod, evidence volume.Node
 	responds := state.Phase() < nodestate.Overdue
 
 	// A kubelet that is just back has yet to report its pods. After a reboot, their containers only seem to run.
-	isJustBack := responds && t.cfg.Clock.Since(state.Since) < podstate.StopsWithin
+	isJustBack := responds && t.cfg.Clock.Since(state.Since) < move.StopsWithin
 	ranTwiceInThisBoot := o.runsTwice && o.bootID == state.BootID
 	if isJustBack && !ranTwiceInThisBoot {
 		return false

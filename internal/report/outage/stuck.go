@@ -38,7 +38,7 @@ func (t *Tracker) stuck() (stuck []outage) {
 		}
 
 		// A successor that waits for this pod is stuck itself. One that does not wait may be a second writer.
-		o := outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: podstate.DeletedAt(pod), before: status.PodStarted}, pod: pod, showsLate: true}
+		o := outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: move.DeletionTime(pod), before: status.PodStarted}, pod: pod, showsLate: true}
 		successors := t.successorsOf(o)
 		if len(successors) == 0 || t.runsTwice(o, successors, volume.NodeEvidence{}) {
 			stuck = append(stuck, o)
@@ -134,7 +134,7 @@ func (t *Tracker) isKeptByFinalizers(o *outage) bool {
 
 	// A dead node reports the end of its containers only when it is back, long after they have stopped.
 	if o.kind == status.DeadNode {
-		return t.cfg.Clock.Since(o.pod.DeletionTimestamp.Time) >= podstate.StopsWithin
+		return t.cfg.Clock.Since(o.pod.DeletionTimestamp.Time) >= move.StopsWithin
 	}
 	return t.cannotStop(o.pod)
 }

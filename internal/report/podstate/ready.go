@@ -28,7 +28,7 @@ func WasReadyUntilStopped(pod *v1.Pod) bool {
 	unreadyAt := kube.ConditionOf(pod, v1.ContainersReady).LastTransitionTime
 	return slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool {
 		ended := lastEndOf(&s)
-		return ended != nil && ended.FinishedAt.Sub(unreadyAt.Time).Abs() < StopsWithin
+		return ended != nil && ended.FinishedAt.Sub(unreadyAt.Time).Abs() < move.StopsWithin
 	})
 }
 

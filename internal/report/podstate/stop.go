@@ -4,23 +4,14 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
-// StopsWithin is how long after its grace period a deleted pod may remain before it counts as unable to stop.
-const StopsWithin = 30 * time.Second
-
 // IsOverdueToStop reports whether a deleted pod should be gone by now.
 func IsOverdueToStop(pod *v1.Pod, now time.Time) bool {
-	return pod.DeletionTimestamp != nil && now.Sub(StoppedAt(pod)) >= StopsWithin
-}
-
-// DeletedAt is when the grace period of a deleted pod began. Services have sent it no new request since.
-func DeletedAt(pod *v1.Pod) time.Time {
-	return pod.DeletionTimestamp.Add(-time.Duration(ptr.Deref(pod.DeletionGracePeriodSeconds, 0)) * time.Second)
+	return pod.DeletionTimestamp != nil && now.Sub(StoppedAt(pod)) >= move.StopsWithin
 }
 
 // StoppedAt returns the end of a deleted pod's grace period, or the end of its last container if that is later. The
