@@ -21,6 +21,8 @@ type Finding struct {
 	KeepsPod bool
 	// StopsFirst is true if deleting the pod would start a second writer, so that the remedy must stop it in another way.
 	StopsFirst bool
+	// IsMisbound is true if a claim and its PersistentVolume do not name each other, so that their pod fits no node.
+	IsMisbound bool
 	// Until is when the finding may expire. It is zero if only a change in the cluster can end it.
 	Until time.Time
 	// Pod is the one that the remedy restarts or deletes, as NAMESPACE/NAME, if other pods wait for it.
