@@ -291,7 +291,7 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 		// A waiver ends if the machine starts again, because it can then write again.
 		acknowledged := f.acked && !f.running
 		waived := off && f.isWaived(v.now)
-		if acknowledged || waived || hac.isMoot(l, op, va) {
+		if acknowledged || waived || hac.hasNothingLeftToFence(l, op, va) {
 			v.fenced++
 			continue
 		}

@@ -94,7 +94,7 @@ func (hac *HAController) evictPods(ctx context.Context, l *live, op *operation) 
 	deletions := hac.deletionsOn(l, op)
 
 	// Report the end of the move even if the pods are deleted in another way.
-	p.watchForEnd(op, now.Add(watchDeadlines*hac.evictDeadline))
+	p.watchForEndUntil(op, now.Add(watchDeadlines*hac.evictDeadline))
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -317,7 +317,7 @@ func classifyEviction(err error) (refusal Reason, gone bool) {
 // as usual. The operation is reported as finished when it has.
 func (hac *HAController) awaitDetach(ctx context.Context, _ *live, op *operation) error {
 	hac.reached(ctx, op.progress, op.pvs, MilestonePodsGone)
-	op.progress.watchForEnd(op, time.Time{})
+	op.progress.watchForEnd(op)
 	return nil
 }
 

@@ -144,8 +144,8 @@ func (op *operation) fenceNames() map[string]string {
 // fencerOf returns the Fencer of an attachment, or nil.
 func (op *operation) fencerOf(va *storagev1.VolumeAttachment) Fencer { return op.fences[va.UID].fencer }
 
-// cutsOff reports whether an operation is committed to a fence that cuts its node off from all volumes of a driver.
-func (op *operation) cutsOff(driver string) bool {
+// hasNetworkFence reports whether an operation is committed to a fence that cuts its node off from all volumes of a driver.
+func (op *operation) hasNetworkFence(driver string) bool {
 	return op.record != nil && slices.ContainsFunc(op.vas, func(va *storagev1.VolumeAttachment) bool {
 		return va.Spec.Attacher == driver && op.fences[va.UID].cutsOffNodes()
 	})

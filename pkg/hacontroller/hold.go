@@ -116,7 +116,7 @@ func (hac *HAController) volumesToHold(ctx context.Context, ops []*operation) (v
 	}
 
 	for _, va := range hac.caches.vasByNode(ops[0].node) {
-		cutOff := slices.ContainsFunc(ops, func(op *operation) bool { return op.cutsOff(va.Spec.Attacher) || hac.sharesBlocklist(op, va) })
+		cutOff := slices.ContainsFunc(ops, func(op *operation) bool { return op.hasNetworkFence(va.Spec.Attacher) || hac.sharesBlocklist(op, va) })
 		if cutOff && pvOf(va) != "" {
 			fenced[pvOf(va)] = true
 		}
@@ -140,7 +140,7 @@ func (hac *HAController) sharesBlocklist(op *operation, other *storagev1.VolumeA
 	}
 	cluster := clusterOf(other)
 	return cluster != "" && hac.handles(other) && slices.ContainsFunc(op.vas, func(va *storagev1.VolumeAttachment) bool {
-		return op.cutsOff(va.Spec.Attacher) && clusterOf(va) == cluster
+		return op.hasNetworkFence(va.Spec.Attacher) && clusterOf(va) == cluster
 	})
 }
 

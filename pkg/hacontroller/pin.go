@@ -66,9 +66,9 @@ func (op *operation) showsAnswer(va *storagev1.VolumeAttachment) bool {
 	return pins(f.fencer) && f.Acknowledged != nil && f.Acknowledged(va)
 }
 
-// isMoot reports whether the fence of a pinned attachment has nothing left to stop: its pods are gone, and the node has
+// hasNothingLeftToFence reports whether the fence of a pinned attachment has nothing left to stop: its pods are gone, and the node has
 // no old mount. The attacher may never complete an acknowledgement that it has begun to write.
-func (hac *HAController) isMoot(l *live, op *operation, va *storagev1.VolumeAttachment) bool {
+func (hac *HAController) hasNothingLeftToFence(l *live, op *operation, va *storagev1.VolumeAttachment) bool {
 	onlyPinned := va.DeletionTimestamp != nil && pins(op.fencerOf(va)) && len(va.Finalizers) == 1
 	if !onlyPinned || len(op.pods)+len(op.unplanned) > 0 || op.record == nil || !l.responds() {
 		return false

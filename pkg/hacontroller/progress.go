@@ -105,8 +105,11 @@ type progress struct {
 	watchUntil time.Time
 }
 
-// watchForEnd lets reportFinished report the end of op, up to the time until (zero: no limit).
-func (p *progress) watchForEnd(op *operation, until time.Time) {
+// watchForEnd lets reportFinished report the end of op, however long that takes.
+func (p *progress) watchForEnd(op *operation) { p.watchForEndUntil(op, time.Time{}) }
+
+// watchForEndUntil is watchForEnd with a time at which it gives up, or zero.
+func (p *progress) watchForEndUntil(op *operation, until time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -133,7 +136,7 @@ func (p *progress) observe(op *operation, l *live) {
 	}
 
 	if op.record != nil {
-		p.watchForEnd(op, time.Time{}) // it ends with its attachments, however they go
+		p.watchForEnd(op) // it ends with its attachments, however they go
 	}
 
 	p.mu.Lock()

@@ -3,7 +3,6 @@ package hacontroller
 import (
 	"context"
 	"fmt"
-	"time"
 
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -31,7 +30,7 @@ func (hac *HAController) record(ctx context.Context, l *live, op *operation) err
 
 	op.record = rec
 	op.outdated = true
-	op.progress.watchForEnd(op, time.Time{})
+	op.progress.watchForEnd(op)
 
 	err = forEach(ctx, hac.metrics, op.vas, func(va *storagev1.VolumeAttachment) error {
 		if volume.Fenced(va) {

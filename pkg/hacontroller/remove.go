@@ -24,7 +24,7 @@ import (
 // removePods deletes the pods whose names may be freed. The node cannot write
 // their volumes any more, so nothing is lost by not waiting for it.
 func (hac *HAController) removePods(ctx context.Context, l *live, op *operation) error {
-	op.progress.watchForEnd(op, time.Time{})
+	op.progress.watchForEnd(op)
 	hac.reached(ctx, op.progress, op.pvs, MilestoneFenced) // if the fence was waived
 	note := hac.fencedNote(l, op)
 

@@ -110,7 +110,7 @@ func (m *Monitor) syncNode(name string, now time.Time) {
 		return
 	}
 
-	if m.leases.SeemsDown(node, now) {
+	if seemsDown := m.leases.UpdateFailure(node, now); seemsDown {
 		m.observeDown(name, node, m.volumesOn(name), now)
 		return
 	}

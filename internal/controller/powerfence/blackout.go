@@ -53,7 +53,7 @@ func (c *Controller) readEndOfBlackout(ctx context.Context, failed nodeWithLease
 
 // readAfterBlackout reads the power of a failed node's machine after a blackout. If the machine is on, it has probably
 // started with the others, and gets the time to boot.
-func (c *Controller) readAfterBlackout(ctx context.Context, s silence, m power.Method, endedAt time.Time) error {
+func (c *Controller) readAfterBlackout(ctx context.Context, s sinceLastRenewal, m power.Method, endedAt time.Time) error {
 	result := c.call.VerifyOff(ctx, m, nil)
 	c.readings.note(s, result, c.cfg.Clock.Now())
 

@@ -25,7 +25,7 @@ func (c *Controller) isInMaintenance(node *v1.Node) bool {
 // wasStoppedForRemoval reports whether the machine of a node that is being removed reads off, and has read on in this
 // boot. Autoscalers do not always cordon a node before they stop it.
 func (c *Controller) wasStoppedForRemoval(node nodeWithLease, m power.Method) bool {
-	readsOff := c.readings.get(silence{node.Name, node.renewTime}).isOff && c.findings.readOn(node.Node, m)
+	readsOff := c.readings.get(sinceLastRenewal{node.Name, node.renewTime}).isOff && c.findings.readOn(node.Node, m)
 	return readsOff && nodestate.IsBeingRemoved(node.Node) && !isBeingFenced(node.Node)
 }
 

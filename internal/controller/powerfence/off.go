@@ -106,7 +106,7 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	}
 
 	// A machine that had read as off before this call may have been stopped on purpose, so it stays off.
-	return c.taint(ctx, node, m, p, c.readings.get(silence{node.Name, node.renewTime}).isOff)
+	return c.taint(ctx, node, m, p, c.readings.get(sinceLastRenewal{node.Name, node.renewTime}).isOff)
 }
 
 // chooseMethod returns the method to try next, or nil if the machine may not be switched off after all.
@@ -129,7 +129,7 @@ func (c *Controller) chooseMethod(ctx context.Context, t trust, node nodeWithLea
 
 	// A hypervisor's HA may have recovered the machine while its host did not answer.
 	if report, _ := c.reports.get(m[0]); report.UptimeSeconds > 0 {
-		c.readings.noteStart(silence{node.Name, node.renewTime}, c.cfg.Clock.Now().Add(-time.Duration(report.UptimeSeconds)*time.Second))
+		c.readings.noteStart(sinceLastRenewal{node.Name, node.renewTime}, c.cfg.Clock.Now().Add(-time.Duration(report.UptimeSeconds)*time.Second))
 	}
 	if !isBeingFenced(node.Node) && c.cfg.Clock.Now().Before(c.bootEndsAt(node.Node)) {
 		klog.FromContext(ctx).V(4).Info("Not switching the machine off yet, because it has just started", "node", node.Name)

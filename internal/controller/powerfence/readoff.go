@@ -56,8 +56,8 @@ func (c *Controller) watchUnanswered(ctx context.Context) {
 	})
 }
 
-// silence identifies the period since the last renewal of a node's Lease. What a device has shown counts only within it.
-type silence struct {
+// sinceLastRenewal identifies the period since the last renewal of a node's Lease. What a device has shown counts only within it.
+type sinceLastRenewal struct {
 	node      string
 	renewTime time.Time
 }
@@ -65,12 +65,12 @@ type silence struct {
 // watch is a series of reads. A new one begins at once, whatever the pause has grown to, if the node returns and fails
 // again, or once its devices have been checked.
 type watch struct {
-	silence
+	sinceLastRenewal
 	isChecked bool
 }
 
 func (c *Controller) watchOf(node string) watch {
-	return watch{silence: c.silenceOf(node), isChecked: c.hasCheckedDevicesOf(node)}
+	return watch{sinceLastRenewal: c.silenceOf(node), isChecked: c.hasCheckedDevicesOf(node)}
 }
 
 // keepReading reads the power of a node, with growing pauses, until the watch ends or the node's port answers.
@@ -85,7 +85,7 @@ func (c *Controller) keepReading(ctx context.Context, w watch, slots chan struct
 		slots <- struct{}{}
 		if node := c.getUnfenced(w.node); node != nil {
 			c.withinQuota(node, "watch since "+w.renewTime.String(), func() {
-				c.read(ctx, node, w.silence)
+				c.read(ctx, node, w.sinceLastRenewal)
 				if w.isChecked {
 					c.cfg.Evidence.NoteDeviceChecked(w.node, w.renewTime)
 				}
@@ -104,7 +104,7 @@ func (c *Controller) keepReading(ctx context.Context, w watch, slots chan struct
 // read asks the node's devices whether its machine is off. If a reader says so, the node counts as failed, and
 // verifyReadOff asks again before the taint. The answer of any other device only keeps the machine from being started,
 // or from being switched off while it boots.
-func (c *Controller) read(ctx context.Context, node *v1.Node, s silence) {
+func (c *Controller) read(ctx context.Context, node *v1.Node, s sinceLastRenewal) {
 	t := c.trust()
 	readers := c.readers(t, node)
 	result := errUnread
@@ -159,7 +159,7 @@ func (c *Controller) verifyReadOff(ctx context.Context, node nodeWithLease, p *p
 	m := methods[p.attempts%len(methods)]
 	if err := c.verifyOwnOff(ctx, t, node.Node, m); err != nil {
 		p.attempts++
-		c.readings.note(silence{node.Name, node.renewTime}, err, c.cfg.Clock.Now())
+		c.readings.note(sinceLastRenewal{node.Name, node.renewTime}, err, c.cfg.Clock.Now())
 		c.cfg.Evidence.NoteReadsOff(node.Name, node.renewTime, false) // so that it can be switched off instead
 		return fmt.Errorf("verifying that the machine is off: %w", err)
 	}

@@ -43,7 +43,7 @@ type reading struct {
 	startedAt time.Time
 }
 
-func (r *readings) get(s silence) reading {
+func (r *readings) get(s sinceLastRenewal) reading {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if last := r.byNode[s.node]; last.renewTime.Equal(s.renewTime) {
@@ -53,7 +53,7 @@ func (r *readings) get(s silence) reading {
 }
 
 // note records an answer of a device. result is that of verifyOff.
-func (r *readings) note(s silence, result error, now time.Time) {
+func (r *readings) note(s sinceLastRenewal, result error, now time.Time) {
 	next := r.get(s)
 	next.isOff = result == nil
 	next.wasOff = next.wasOff || result == nil
@@ -77,7 +77,7 @@ func (r *readings) note(s silence, result error, now time.Time) {
 
 // noteStart takes the time at which the machine has started, by its platform, by this fence or after a blackout. Only
 // the first start since the node fell silent counts, so that a machine which keeps restarting is switched off in the end.
-func (r *readings) noteStart(s silence, at time.Time) {
+func (r *readings) noteStart(s sinceLastRenewal, at time.Time) {
 	next := r.get(s)
 	if !at.After(s.renewTime) || !next.startedAt.IsZero() {
 		return
@@ -89,13 +89,15 @@ func (r *readings) noteStart(s silence, at time.Time) {
 	r.byNode[s.node] = next
 }
 
-func (r *readings) forget(ended func(silence) bool) {
+func (r *readings) forget(ended func(sinceLastRenewal) bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	maps.DeleteFunc(r.byNode, func(node string, last reading) bool { return ended(silence{node, last.renewTime}) })
+	maps.DeleteFunc(r.byNode, func(node string, last reading) bool { return ended(sinceLastRenewal{node, last.renewTime}) })
 }
 
-func (c *Controller) silenceOf(node string) silence { return silence{node, c.leases.RenewTime(node)} }
+func (c *Controller) silenceOf(node string) sinceLastRenewal {
+	return sinceLastRenewal{node, c.leases.RenewTime(node)}
+}
 
 // bootEndsAt is when a machine that has started since its node fell silent should have booted, or zero.
 func (c *Controller) bootEndsAt(node *v1.Node) time.Time {
@@ -108,7 +110,7 @@ func (c *Controller) bootEndsAt(node *v1.Node) time.Time {
 // readBeforeReboots reads the power of the nodes that the Planner would have rebooted. No "off" must be sent to a machine
 // without power, because it could wait for the next boot and hit that.
 func (c *Controller) readBeforeReboots(ctx context.Context) {
-	c.readings.forget(func(s silence) bool { return !s.renewTime.Equal(c.leases.RenewTime(s.node)) })
+	c.readings.forget(func(s sinceLastRenewal) bool { return !s.renewTime.Equal(c.leases.RenewTime(s.node)) })
 
 	t := c.trust()
 	if !t.file.PowerOn {
@@ -146,7 +148,7 @@ func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m power.
 	}
 
 	// Under a quota, the last reading may have missed a shutdown, after which the machine must stay off.
-	s := silence{node.Name, node.renewTime}
+	s := sinceLastRenewal{node.Name, node.renewTime}
 	restsOnReading := slices.Contains(c.cfg.Planner.NodesWithOrder(plan.RebootMachine), node.Name) || c.readings.get(s).isOff || m[0].HasQuota()
 
 	switch {

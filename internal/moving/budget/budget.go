@@ -58,8 +58,8 @@ type Observation struct {
 
 	// Drivers are those whose pods may move.
 	Drivers []string
-	// Carriers counts the nodes that have one of these drivers. Its failing nodes are those that are not Ready.
-	Carriers Count
+	// NodesWithDriver counts the nodes that have one of these drivers. Its failing nodes are those that are not Ready.
+	NodesWithDriver Count
 	// Machines counts all nodes. A node fails there as soon as its Lease is overdue.
 	Machines Count
 	// DownSince has when each of those failing or excluded nodes failed. It omits the ones that are failing just now.
@@ -124,7 +124,7 @@ type Budget struct {
 func Observe(limits Limits, ledger Ledger, seen Observation) (b *Budget, succeeded []Trial) {
 	b = &Budget{
 		limits: limits, seen: seen, before: ledger, ledger: ledger.clone(), held: sets.New(seen.Held...),
-		begun: sets.New[types.UID](), limit: breakerLimit(limits.MaxFailingNodes, seen.Carriers.Nodes), known: newKnown(),
+		begun: sets.New[types.UID](), limit: breakerLimit(limits.MaxFailingNodes, seen.NodesWithDriver.Nodes), known: newKnown(),
 	}
 
 	b.ledger.Spent = slices.DeleteFunc(b.ledger.Spent, func(s Spending) bool { return seen.Now.Sub(s.At) >= rateWindow })
@@ -161,7 +161,7 @@ func (b *Budget) Forecaster() func(node string, stateOf func(string) nodestate.S
 		// Finding them reads all pods, and only a later decision would need them.
 		next.seen.UsersOf = func([]volume.Handle) []User { return nil }
 		next.seen.StateOf = stateOf
-		next.seen.Carriers = b.seen.Carriers.with(node)
+		next.seen.NodesWithDriver = b.seen.NodesWithDriver.with(node)
 		next.seen.Machines = b.seen.Machines.with(node)
 
 		next.advanceBreakers()

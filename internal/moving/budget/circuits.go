@@ -108,7 +108,7 @@ func (b *Budget) timeFirstTrial(circuit Circuit, d Domain, breaker Breaker) Brea
 
 	// A pod that gets errors is down already, and its trial is an eviction. Any other trial may end in a fence.
 	pause := b.limits.Cooldown
-	onlyErrors := len(d.Lost) > 0 && len(b.seen.Carriers.Failing) == 0 && !b.pathsOf(circuit).Hangs
+	onlyErrors := len(d.Lost) > 0 && len(b.seen.NodesWithDriver.Failing) == 0 && !b.pathsOf(circuit).Hangs
 
 	// The breaker may still be open from a mass failure that has ended. That time does not count for these errors.
 	if onlyErrors && !breaker.Calm.IsZero() && d.exceedsLimit() {
@@ -196,7 +196,7 @@ func (b *Budget) checkBreakerOf(storage move.Storage, r Request) move.Findings {
 	breaker := b.ledger.Breakers[circuit]
 	// Nodes that still answer have probably lost only the API server, and their pods work. So they get no trial until
 	// more than half of the nodes work. One that has only just returned still counts as failing.
-	if breaker.Open && b.seen.StateOf(r.Node).ShowsLife && b.seen.Carriers.lacksMajorityWith(b.seen.JustReturned) {
+	if breaker.Open && b.seen.StateOf(r.Node).ShowsLife && b.seen.NodesWithDriver.lacksMajorityWith(b.seen.JustReturned) {
 		return move.Findings{{
 			Reason: move.BreakerOpen, Remedy: "check the kubelets of these nodes, their certificates, and their connection to the API server",
 			Detail: b.describeMassFailure(circuit) + ". The machine of node " + r.Node + " still answers, so its pods are not moved until more than half of the nodes have worked for a minute",
@@ -255,7 +255,7 @@ func (b *Budget) findUnconfirmed(circuit Circuit) move.Findings {
 
 	paths := b.pathsOf(circuit)
 	more := slices.DeleteFunc(union(paths.Unconfirmed, b.seen.Unconfirmed), func(node string) bool {
-		return contains(b.seen.Carriers.Failing, node) || contains(paths.Lost, node)
+		return contains(b.seen.NodesWithDriver.Failing, node) || contains(paths.Lost, node)
 	})
 	if len(more) == 0 {
 		return nil

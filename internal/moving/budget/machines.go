@@ -34,7 +34,8 @@ func (b *Budget) CheckMachines(r Request) move.Findings {
 // CheckSeries keeps a cause that no reboot cures, such as expiring certificates, from taking one machine after another.
 // It counts each machine that is not back from a power-off as failing, however long ago that was.
 func (b *Budget) CheckSeries(r Request, isNotBack func(node string) bool) move.Findings {
-	// Empty nodes stop counting after a while. If they still answer, as this one does, they may share its fault.
+	// A NotReady node without pods no longer counts as failing. It counts again if it failed with this node and still
+	// runs, because both may have an expired certificate.
 	hasSameFault := func(node string) bool {
 		apart := b.seen.DownSince[node].Sub(b.seen.DownSince[r.Node]).Abs()
 		return len(r.Volumes) > 0 && b.seen.StateOf(node).ShowsLife && apart <= Together

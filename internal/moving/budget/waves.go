@@ -46,7 +46,7 @@ func (b *Budget) pathsOf(circuit Circuit) Paths {
 // domainWith returns the failures that would count in a circuit if some more nodes failed too.
 func (b *Budget) domainWith(circuit Circuit, more []string) Domain {
 	paths := b.pathsOf(circuit)
-	count := b.seen.Carriers
+	count := b.seen.NodesWithDriver
 	if circuit == machines {
 		count = b.seen.Machines
 	}

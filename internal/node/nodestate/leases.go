@@ -330,8 +330,9 @@ func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 // Overdue returns the sorted names of the nodes that no longer renew their Leases. The slice is read-only.
 func (l *Leases) Overdue() []string { return ptr.Deref(l.overdue.Load(), nil) }
 
-// SeemsDown reports whether the caches show a node to be down. Only Confirm makes it count as failed.
-func (l *Leases) SeemsDown(node *v1.Node, now time.Time) bool {
+// UpdateFailure applies a change of the Node to its recorded failure, and reports whether the caches show the node to be
+// down. Only Confirm makes it count as failed.
+func (l *Leases) UpdateFailure(node *v1.Node, now time.Time) (seemsDown bool) {
 	earlyEvidence := l.earlyEvidenceOf(node.Name, now)
 
 	l.mu.Lock()

@@ -33,10 +33,10 @@ func (l life) after(result probeResult, began time.Time) life {
 	return l
 }
 
-// reconnectDeadline returns when a node that shows signs of life may fail. It is zero if the node gets no such time.
+// startReconnectWait returns when a node that shows signs of life may fail. It is zero if the node gets no such time.
 // The first call after Ready has become Unknown starts that time, so a new leader starts again: the outage that
 // has ended the last leader may have kept the kubelet from reconnecting too.
-func (l *Leases) reconnectDeadline(name string, state State, now time.Time) time.Time {
+func (l *Leases) startReconnectWait(name string, state State, now time.Time) time.Time {
 	seen, known := l.seen[name]
 	_, failed := l.failed[name]
 	_, shutDown := l.shutdowns[name]
@@ -65,7 +65,7 @@ func (l *Leases) mayReconnect(name string, state State, now time.Time) bool {
 	awaitsProbe := result == notProbed && l.ports[name].answers()
 	mayLive := result.showsLife() || awaitsProbe
 
-	return mayLive && now.Before(l.reconnectDeadline(name, state, now))
+	return mayLive && now.Before(l.startReconnectWait(name, state, now))
 }
 
 // findSignsOfLife returns the value of volume.NodeEvidence.Alive.
@@ -82,7 +82,7 @@ func (l *Leases) findSignsOfLife(now time.Time) (alive map[string]volume.SignOfL
 			alive = map[string]volume.SignOfLife{}
 		}
 
-		alive[name] = volume.SignOfLife{KubeletAnswers: seen.life.result == kubeletAnswers, FailsAt: l.reconnectDeadline(name, Reported(l.node(name)), now)}
+		alive[name] = volume.SignOfLife{KubeletAnswers: seen.life.result == kubeletAnswers, FailsAt: l.startReconnectWait(name, Reported(l.node(name)), now)}
 	}
 	return alive
 }
