@@ -60,11 +60,16 @@ func (m *Monitor) checkLeases(now time.Time) {
 	}
 }
 
-// hasNewEvidence reports whether a node that Kubernetes still has as Ready has begun or ceased to qualify as failed.
+// hasNewEvidence reports whether a node has begun or ceased to qualify as failed, without a change of its Node.
 func (m *Monitor) hasNewEvidence(name string) bool {
 	node, _ := m.listers.nodes.Get(name) // nil if deleted
 	state := nodestate.Reported(node)
-	return !state.GivenUp() && m.leases.CanFail(name, state) != m.leases.Failed(name)
+
+	// A long silence may end just after Kubernetes has given the node up, and should not wait for the next retry.
+	if state.GivenUp() {
+		return m.leases.IsGone(name) && !m.leases.Failed(name)
+	}
+	return m.leases.CanFail(name, state) != m.leases.Failed(name)
 }
 
 func (m *Monitor) triggerLeaseCheck() {

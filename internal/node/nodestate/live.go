@@ -28,6 +28,11 @@ func (l *Leases) CanFail(name string, s State) bool {
 	return s.GivenUp() || l.earlyEvidenceOf(name, l.cfg.Clock.Now()) != noEvidence
 }
 
+// IsGone reports whether a node's machine reads off, or has been silent for Config.Silence.
+func (l *Leases) IsGone(name string) bool {
+	return l.earlyEvidenceOf(name, l.cfg.Clock.Now()) == machineGone
+}
+
 // GivenUp reports whether Kubernetes itself no longer expects the node to report.
 func (s State) GivenUp() bool { return s.Deleted() || s.Unknown() }
 
@@ -42,7 +47,7 @@ func (l *Leases) Confirm(ctx context.Context, name string) (State, error) {
 	}
 
 	// A Lease that this process has only just begun to watch may be renewed at any moment.
-	gone := l.earlyEvidenceOf(name, l.cfg.Clock.Now()) == machineGone
+	gone := l.IsGone(name)
 	if !gone && l.cfg.Clock.Since(last.at) < grace {
 		return State{}, fmt.Errorf("%w: its Lease has been watched for less than %v", ErrNotYet, grace)
 	}
@@ -115,7 +120,7 @@ func (l *Leases) ReadRenewed(ctx context.Context, node string) (bool, error) {
 // ReadStillFailed is ReadFailed, and false after an outage of the API server until the node has had time to renew
 // its Lease.
 func (l *Leases) ReadStillFailed(ctx context.Context, node string) (bool, error) {
-	gone := l.earlyEvidenceOf(node, l.cfg.Clock.Now()) == machineGone
+	gone := l.IsGone(node)
 	if !gone && l.couldRenewFor(l.cfg.Clock.Now()) < min(RenewedWithin, l.cfg.Grace) {
 		return false, nil
 	}

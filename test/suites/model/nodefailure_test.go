@@ -155,9 +155,10 @@ func TestOutageBelowTheValueIsNotFencedAfterALateRenewal(t *testing.T) {
 }
 
 // The other kubelets renew just before the node's Lease is late, so waiting for their renewals would take longest.
+// The longest values end after Kubernetes has given the node up.
 func TestOutageWellAboveTheValueIsFenced(t *testing.T) {
 	for _, nodes := range []int{3, 200} {
-		for _, value := range answers {
+		for _, value := range append(answers, "39s", "41s", "90s") {
 			t.Run(fmt.Sprint(nodes, " nodes/", value), func(t *testing.T) {
 				play(t, largeCluster(nodes, value), func(w *world) {
 					w.run(time.Minute)
