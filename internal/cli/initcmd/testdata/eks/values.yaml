@@ -18,9 +18,9 @@ failover:
   # This platform may delete a failed Node, whose volumes then stay attached for minutes. This frees them at
   # once, but allows two writers if the Node of a running machine is ever deleted.
   #trustNodeDeletion: true
-  # Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 10 to 22 s then
-  # costs a node its pods, or a reboot.
-  #nodeFailure: lease
+  # Once you have a fence, this uses it after about 20 s instead of 50 s. An outage of more than 10 s can then
+  # cost a node its pods, or a reboot. See docs/setup/detection.md.
+  #nodeFailure: 10s
 
 # A full cluster must not evict what repairs it.
 priorityClassName: system-cluster-critical

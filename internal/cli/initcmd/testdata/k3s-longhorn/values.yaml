@@ -15,9 +15,9 @@ failover:
   mode: observe
   # To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled.
   #scope: opt-in
-  # Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 10 to 22 s then
-  # costs a node its pods, or a reboot.
-  #nodeFailure: lease
+  # Once you have a fence, this uses it after about 20 s instead of 50 s. An outage of more than 10 s can then
+  # cost a node its pods, or a reboot. See docs/setup/detection.md.
+  #nodeFailure: 10s
 
 # A full cluster must not evict what repairs it.
 priorityClassName: system-cluster-critical

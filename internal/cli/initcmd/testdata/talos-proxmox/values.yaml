@@ -24,9 +24,9 @@ failover:
   # A lost rack, zone or hypervisor can exceed the limit of 20%. This lets just under half of the nodes be
   # fenced, if they answer nothing. See docs/concepts/limits.md#a-lost-rack.
   #maxSilentNodes: 49%
-  # Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 10 to 22 s then
-  # costs a node its pods, or a reboot.
-  #nodeFailure: lease
+  # Once you have a fence, this uses it after about 20 s instead of 50 s. An outage of more than 10 s can then
+  # cost a node its pods, or a reboot. See docs/setup/detection.md.
+  #nodeFailure: 10s
 
 # A full cluster must not evict what repairs it.
 priorityClassName: system-cluster-critical
