@@ -109,6 +109,10 @@ func (w *world) mountVolume(m *machine, pod *v1.Pod) bool {
 	mt := m.mounts[name]
 	if mt == nil {
 		mt = &mount{left: w.slowMounts[name]}
+		if w.isOnNFS(name) {
+			// The kubelet mounts such a volume itself, so no driver checks or formats it.
+			mt.left.stage = 0
+		}
 		m.mounts[name] = mt
 	}
 
