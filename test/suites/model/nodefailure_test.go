@@ -105,8 +105,8 @@ func TestWhichOutagesAreFenced(t *testing.T) {
 		s.quickKubelets = row.quickKubelets
 
 		var cells []string
-		for _, seconds := range []time.Duration{4, 9, 15, 20, 30, 37, 45, 60} {
-			lasts := seconds * time.Second
+		for _, seconds := range []int{4, 9, 15, 20, 30, 37, 45, 60} {
+			lasts := time.Duration(seconds) * time.Second
 			fenced, tries := countFencedOutages(t, s, lasts)
 			cells = append(cells, fmt.Sprintf("%v: %d of %d", lasts, fenced, tries))
 
@@ -262,7 +262,7 @@ func TestFalseAlarmsFenceNothingWithAnyValue(t *testing.T) {
 
 func TestLongValueDelaysNoMachineThatIsKnownToBeOff(t *testing.T) {
 	for name, learn := range map[string]func(*world){
-		"its device reads off": func(w *world) {},
+		"its device reads off": func(*world) {},
 		"a user has tainted it": func(w *world) {
 			w.do(func() { w.devices["n1"] = refuses })
 			w.run(monitorGrace + renewInterval)
