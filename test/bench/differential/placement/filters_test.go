@@ -9,8 +9,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/kubernetes/pkg/scheduler/framework/plugins/names"
-
-	"github.com/ha-sidecar/ha-sidecar/internal/plan/placement"
 )
 
 // two nodes: "db" leaves n0, and "web" runs on n1.
@@ -113,7 +111,7 @@ func TestEachFilter(t *testing.T) {
 			if by != tc.plugin {
 				t.Errorf("the scheduler: %v, want plugin %q", status, tc.plugin)
 			}
-			if why := w.ours().Group([]*v1.Pod{db}, []placement.Move(nil)).Misfit(n1.Name); (why == "") != (tc.plugin == "") {
+			if why := w.ours().Group([]*v1.Pod{db}, nil).Misfit(n1.Name); (why == "") != (tc.plugin == "") {
 				t.Errorf("Misfit() = %q", why)
 			}
 		})

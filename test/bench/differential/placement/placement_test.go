@@ -24,7 +24,12 @@ func TestMain(m *testing.M) {
 // together, while another pod moves.
 type change struct {
 	leaving []*v1.Pod
-	moves   []placement.Move
+	moves   []move
+}
+
+type move struct {
+	pod *v1.Pod
+	to  string
 }
 
 // drawChange draws one; no pod leaves a cluster in which none runs.
@@ -35,33 +40,36 @@ func drawChange(w *world) (c change) {
 	}
 	c.leaving = running[:min(len(running), 1+w.upTo(1, "pods that leave"))]
 	if rest := running[len(c.leaving):]; len(rest) > 0 && rest[0].Spec.NodeName != "" && w.once(2, "another moves") {
-		c.moves = []placement.Move{{Pod: rest[0], To: pick(w, "moves to", w.nodes...).Name}}
+		c.moves = []move{{pod: rest[0], to: pick(w, "moves to", w.nodes...).Name}}
 	}
 	return c
 }
 
-// ours are the pods and moves as our caches have them.
-func (c change) ours() (leaving []*v1.Pod, moves []placement.Move) {
+// ours is the group that we place, made of the pods as our caches have them.
+func (c change) ours(cluster *placement.Cluster) *placement.Group {
+	var leaving []*v1.Pod
 	for _, pod := range c.leaving {
 		leaving = append(leaving, cached(pod))
 	}
-	for _, move := range c.moves {
-		moves = append(moves, placement.Move{Pod: cached(move.Pod), To: move.To})
+
+	var moves placement.Moves
+	for _, m := range c.moves {
+		cluster.AddMove(&moves, cached(m.pod), m.to)
 	}
-	return leaving, moves
+	return cluster.Group(leaving, &moves)
 }
 
 // theirs are the pods that the scheduler knows on nodes afterwards, and those that
 // it is asked about.
 func (c change) theirs(w *world) (others, next []*v1.Pod) {
 	for _, pod := range w.pods {
-		at := slices.IndexFunc(c.moves, func(move placement.Move) bool { return move.Pod == pod })
+		at := slices.IndexFunc(c.moves, func(m move) bool { return m.pod == pod })
 		switch {
 		case slices.Contains(c.leaving, pod):
 			next = append(next, w.successor(pod))
 		case at >= 0:
 			there := w.successor(pod)
-			there.Spec.NodeName = c.moves[at].To
+			there.Spec.NodeName = c.moves[at].to
 			others = append(others, there)
 		case pod.Spec.NodeName != "" && !ended(pod): // Others are not in the scheduler's cache.
 			others = append(others, pod)
@@ -78,7 +86,7 @@ func TestAgreesWithTheScheduler(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		w := drawWorld(r)
 		c := drawChange(w)
-		group := w.ours().Group(c.ours())
+		group := c.ours(w.ours())
 		others, next := c.theirs(w)
 		if err := scheduler.fill(w); err != nil {
 			r.Fatal(err)
