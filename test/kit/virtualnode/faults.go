@@ -13,10 +13,27 @@ import (
 type Faults struct {
 	mu     sync.Mutex
 	active map[nodectl.Fault]chan struct{} // closed on release
+	// switches are told when their fault is switched on or off.
+	switches map[nodectl.Fault]func(on bool)
 }
 
 // NewFaults returns Faults with none switched on.
-func NewFaults() *Faults { return &Faults{active: map[nodectl.Fault]chan struct{}{}} }
+func NewFaults() *Faults {
+	return &Faults{active: map[nodectl.Fault]chan struct{}{}, switches: map[nodectl.Fault]func(bool){}}
+}
+
+// onSwitch has Set and Release call a function for a fault, before they return.
+func (f *Faults) onSwitch(fault nodectl.Fault, apply func(on bool)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.switches[fault] = apply
+}
+
+func (f *Faults) apply(fault nodectl.Fault, on bool) {
+	if apply := f.switches[fault]; apply != nil {
+		apply(on)
+	}
+}
 
 // Set switches a fault on.
 func (f *Faults) Set(fault nodectl.Fault) {
@@ -24,6 +41,7 @@ func (f *Faults) Set(fault nodectl.Fault) {
 	defer f.mu.Unlock()
 	if f.active[fault] == nil {
 		f.active[fault] = make(chan struct{})
+		f.apply(fault, true)
 	}
 }
 
@@ -35,6 +53,7 @@ func (f *Faults) Release(faults ...nodectl.Fault) {
 		if ch := f.active[fault]; ch != nil {
 			close(ch)
 			delete(f.active, fault)
+			f.apply(fault, false)
 		}
 	}
 }

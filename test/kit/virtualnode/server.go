@@ -33,17 +33,20 @@ func (a *Agent) startServer(ctx context.Context) (stop func(), err error) {
 	if err := errors.Join(keyErr, err); err != nil {
 		return nil, fmt.Errorf("creating the node's serving certificate: %w", err)
 	}
-	listener, err := tls.Listen("tcp", net.JoinHostPort(a.cfg.IP, "0"), &tls.Config{
-		Certificates: []tls.Certificate{{Certificate: [][]byte{cert}, PrivateKey: key}},
-		ClientAuth:   tls.RequireAndVerifyClientCert, ClientCAs: a.cfg.ClientCAs, MinVersion: tls.VersionTLS13,
-		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			return nil, a.cfg.Faults.Hang(hello.Context(), nodectl.SilentPort)
-		},
-	})
+	port, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.ParseIP(a.cfg.IP)})
 	if err != nil {
 		return nil, fmt.Errorf("listening for the API server: %w", err)
 	}
-	a.nodeProvider.port = int32(listener.Addr().(*net.TCPAddr).Port)
+	a.nodeProvider.port = int32(port.Addr().(*net.TCPAddr).Port)
+	a.cfg.Faults.onSwitch(nodectl.SilentPort, func(on bool) {
+		if err := dropPackets(port, on); err != nil {
+			klog.FromContext(ctx).Error(err, "Switching the silence of the kubelet's port failed")
+		}
+	})
+	listener := tls.NewListener(port, &tls.Config{
+		Certificates: []tls.Certificate{{Certificate: [][]byte{cert}, PrivateKey: key}},
+		ClientAuth:   tls.RequireAndVerifyClientCert, ClientCAs: a.cfg.ClientCAs, MinVersion: tls.VersionTLS13,
+	})
 	mux := http.NewServeMux()
 	mux.Handle("GET /containerLogs/{namespace}/{pod}/{container}", a.withContainer("get", a.podProvider.serveLogs))
 	mux.Handle("/exec/{namespace}/{pod}/{container}", a.withContainer("create", a.podProvider.serveExec))

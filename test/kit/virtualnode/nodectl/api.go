@@ -22,7 +22,7 @@ const (
 	HangKill Fault = "hang-kill"
 	// Partition blocks all traffic between the agent and the API server. Pods keep running.
 	Partition Fault = "partition"
-	// SilentPort keeps the agent's port from answering a TLS hello. Together with Partition, the node looks like
+	// SilentPort drops new connections to the agent's port. Together with Partition, the node looks like
 	// one that has lost its network.
 	SilentPort Fault = "silent-port"
 	// HungPing makes the node's own health check hang, so that its Lease is not
