@@ -13,7 +13,7 @@ import (
 type Faults struct {
 	mu     sync.Mutex
 	active map[nodectl.Fault]chan struct{} // closed on release
-	// switches are told when their fault is switched on or off.
+	// switches are called when their fault is switched on or off.
 	switches map[nodectl.Fault]func(on bool)
 }
 
