@@ -81,7 +81,8 @@ linters:
           files: ["**/pkg/**", "!$test"]
           list-mode: lax
           deny:
-            - {pkg: github.com/ha-sidecar/ha-sidecar/internal/base/kubecache, desc: "it names alpha fields, and pkg/ compiles with several versions of client-go"}
+            - {pkg: github.com/ha-sidecar/ha-sidecar/internal/base/kubecache, desc: &alpha "it names alpha fields, and pkg/ compiles with several versions of client-go"}
+            - {pkg: github.com/ha-sidecar/ha-sidecar/internal/base/volumehealth, desc: *alpha}
         placement:
           files: ["**/internal/plan/placement/*.go", "!$test"]
           list-mode: strict

@@ -13,8 +13,8 @@ GOSRC := $(wildcard $(shell git ls-files --cached --others --exclude-standard '*
 export MICROMAMBA ?= $(shell command -v micromamba)
 # The version that is built from source. Its volume health API is in no ready-made version.
 NEWEST_K8S := $(shell awk '$$1 == "k8s.io/kubernetes" {print substr($$2, 2)}' localcluster/go.mod)
-# The release after it. K8S=1.38 builds it.
-export NEXT_K8S := 1.38.0
+# The release before it, which is not ready-made either. K8S=1.37 builds it.
+export PREVIOUS_K8S := 1.37.4
 K8S ?= $(if $(MICROMAMBA),1.34.3,$(NEWEST_K8S))
 CONDA_HELM := 4.2.0
 HELM3 := 3.19.0

@@ -1,17 +1,18 @@
 #!/usr/bin/env bash
 # kubernetes.sh VERSION NEWEST [kubelet]: points bin/kubernetes at the programs of a version of Kubernetes. NEWEST,
-# the version in localcluster/go.mod, is built from source. So is NEXT_K8S.
+# the version in localcluster/go.mod, is built from source. So is PREVIOUS_K8S.
 # Any other comes from conda-forge.
 # The kubelet and kube-proxy are built only if the kubelet is named.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-version=${1#v} newest=$2 next=${NEXT_K8S:-}
+version=${1#v} newest=$2 previous=${PREVIOUS_K8S:-}
 
-# require_next lets Go build the next version. Its modules go into a copy of go.mod.
-require_next() {
-  local modfile=$PWD/bin/kubernetes-$next.mod
+# require_previous lets Go build the previous version. Its modules go into a copy of go.mod.
+require_previous() {
+  local modfile=$PWD/bin/kubernetes-$previous.mod
   mkdir -p bin
-  sed -e "s/ v$newest\$/ v$next/" -e "/k8s\.io\//s/ v0\.${newest#1.}\b/ v0.${next#1.}/" localcluster/go.mod >"$modfile"
+  # Go only raises versions, so the indirect ones are left out, and it selects those of that release.
+  sed -e '/\/\/ indirect$/d' -e "s/ v$newest\$/ v$previous/" -e "/k8s\.io\//s/ v0\.${newest#1.}\b/ v0.${previous#1.}/" localcluster/go.mod >"$modfile"
   cp localcluster/go.sum "${modfile%.mod}.sum"
   export GOFLAGS="${GOFLAGS:-} -mod=mod -modfile=$modfile"
 }
@@ -46,9 +47,9 @@ if [[ ! $version =~ ^1\.[0-9]+(\.[0-9]+)?$ ]]; then
 elif [[ $newest. == "$version".* ]]; then
   version=$newest
   build_all "${3:-}"
-elif [[ $next. == "$version".* ]]; then
-  version=$next
-  require_next
+elif [[ $previous. == "$version".* ]]; then
+  version=$previous
+  require_previous
   build_all "${3:-}"
 else
   folder=conda/kubernetes-$version/bin

@@ -20,11 +20,11 @@ suite-api: $(BIN)/apidiff $(BIN)/gotestsum
 	CGO_ENABLED=0 GOGC=400 $(call report,api,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -timeout 30m -run '^TestExportedAPIStays$$' ./test/suites/compat
 
 ##   client-go      Compiles pkg/ with go.mod's client-go, and with the newest one. A few minutes.
-##                  CLIENT_GO=v0.38.0 picks that version.
-CLIENT_GO := v0.38.0
+##                  CLIENT_GO=v0.39.0-beta.0 picks that version.
+CLIENT_GO := latest
 # Kubernetes' modules only build at the same version, so all that have client-go's version are updated together.
 KUBERNETES_MODULES = $(shell awk '$$1 ~ /^k8s\.io\// {version[$$1] = $$2} END {for (name in version) if (version[name] == version["k8s.io/client-go"]) print name}' go.mod)
-# The newer modules go into a copy of go.mod. docs/adr/0001 says why it keeps the older ones.
+# The newer modules go into a copy of go.mod.
 suite-client-go:
 	CGO_ENABLED=0 $(GO) build ./pkg/...
 	mkdir -p $(BIN) && cp go.mod $(BIN)/client-go.mod && cp go.sum $(BIN)/client-go.sum
@@ -117,8 +117,8 @@ suite-conformance: newest-kubelet $(REAL_RIG) $(SUITE) $(BIN)/ginkgo $(BIN)/snap
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run TestExternalStorageSuite ./test/suites/conformance -out=$(CURDIR)/bench-out/conformance -focus="$$FOCUS" $(TESTFLAGS)
 
 ##   versions       The main flows on Kubernetes 1.31 to 1.34, 1.37 and 1.38. Up to 90 min. Needs micromamba.
-##                  VERSIONS="1.32 1.38:CSIVolumeHealth=true" picks some, and their feature gates.
-VERSIONS ?= 1.31 1.32 1.33 1.34 $(NEWEST_K8S) 1.38:CSIVolumeHealth=true 1.38:CSIVolumeHealth=false
+##                  VERSIONS="1.32 1.38:CSIVolumeHealth=false" picks some, and their feature gates.
+VERSIONS ?= 1.31 1.32 1.33 1.34 $(PREVIOUS_K8S):CSIVolumeHealth=false $(NEWEST_K8S) $(NEWEST_K8S):CSIVolumeHealth=false
 suite-versions: $(RIG_PROGRAMS) $(REAL_RIG) $(UPSTREAM) $(BIN)/mockdriver $(BIN)/gotestsum mkfs fence-agents
 	@unset LOCALCLUSTER_PROGRAMS; trap 'exit 130' INT; failed=; for version in $(or $(VERSIONS),$(error VERSIONS is empty: name some, or leave it out)); do \
 		IFS=: read -r number gates <<<"$$version"; \

@@ -50,7 +50,7 @@ const (
 	// SourceController: the controller plugin, polled. Confirmed by number of
 	// consecutive observations.
 	SourceController Source = "controller"
-	// SourcePodStatus: Pod.status.volumeHealth, written on change only by the
+	// SourcePodStatus: Pod.status.volumeStatuses, written on change only by the
 	// kubelet. Confirmed by age.
 	SourcePodStatus Source = "pod-status"
 	// SourceCSINodeStatus: CSINode.status.storageHealth, written on change only

@@ -31,6 +31,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/standin"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 )
 
 const blockDriver = "Block.example.com"
@@ -225,7 +226,7 @@ func TestEvictionWebhookIsOverriddenOnlyByItsFlag(t *testing.T) {
 			})
 			f.start("--failover-mode=enforce", "--override-pdb", fmt.Sprint("--override-eviction-webhooks=", override))
 			fakeapi.Edit(f.api, "default", "db-0", func(pod *v1.Pod) {
-				pod.Status.VolumeHealth = []v1.PodVolumeHealth{{Name: "data", HealthConditions: []v1.VolumeHealthCondition{{Status: v1.VolumeHealthInaccessible, Reason: "PathsLost"}}}}
+				pod.Status.VolumeStatuses = []v1.PodVolumeStatus{podhealth.Entry("data", time.Time{}, v1.VolumeHealthCondition{Status: v1.VolumeHealthInaccessible, Reason: "PathsLost"})}
 			})
 			f.wait(5 * time.Minute)
 			if deleted := f.api.Served("delete", "pods") > 0; deleted != override {

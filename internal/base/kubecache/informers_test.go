@@ -2,6 +2,7 @@ package kubecache
 
 import (
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	appsv1 "k8s.io/api/apps/v1"
@@ -11,6 +12,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 )
 
 // needed returns a pod with the fields that the controllers read.
@@ -43,8 +45,8 @@ func needed() *v1.Pod {
 		},
 		Status: v1.PodStatus{
 			Phase: v1.PodPending, PodIP: "1.2.3.4", NominatedNodeName: "n2",
-			Conditions:   []v1.PodCondition{{Type: v1.PodReadyToStartContainers, Status: v1.ConditionTrue}},
-			VolumeHealth: []v1.PodVolumeHealth{{Name: "data", HealthConditions: []v1.VolumeHealthCondition{{Status: v1.VolumeHealthInaccessible}}}},
+			Conditions:     []v1.PodCondition{{Type: v1.PodReadyToStartContainers, Status: v1.ConditionTrue}},
+			VolumeStatuses: []v1.PodVolumeStatus{podhealth.Entry("data", time.Time{}, v1.VolumeHealthCondition{Status: v1.VolumeHealthInaccessible})},
 			ContainerStatuses: []v1.ContainerStatus{{
 				Name: "c", Ready: true, State: v1.ContainerState{Running: &v1.ContainerStateRunning{}},
 			}},

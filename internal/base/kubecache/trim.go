@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/volumehealth"
 )
 
 // Trim drops the fields that no controller reads, which are most of a pod's size.
@@ -141,7 +142,7 @@ func isUnread(c v1.PodCondition, pod *v1.Pod, isDown bool) bool {
 		isMember := owner != nil && owner.Kind == "StatefulSet"
 		return !isMember && kube.ControlPlaneComponent(pod) == "" && len(kube.ClaimNames(pod)) == 0
 	case v1.PodReadyToStartContainers: // its time shows whether a report of a volume's health is older than the mount
-		return c.Status != v1.ConditionFalse && pod.Status.Phase == v1.PodRunning && len(pod.Status.VolumeHealth) == 0
+		return c.Status != v1.ConditionFalse && pod.Status.Phase == v1.PodRunning && !volumehealth.IsReported(pod)
 	case v1.PodScheduled:
 		return pod.Spec.NodeName != "" && pod.Status.Phase != v1.PodPending
 	case v1.ContainersReady:

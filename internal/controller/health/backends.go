@@ -35,7 +35,7 @@ func (m *Monitor) reportsStorageHealth(node string) bool {
 		return false
 	}
 
-	isFault := func(c storagev1.StorageHealthCondition) bool { return c.Status != storageHealthy }
+	isFault := func(c storagev1.StorageHealthCondition) bool { return c.Status != storagev1.StorageHealthy }
 	for i := range csiNode.Status.StorageHealth {
 		if slices.ContainsFunc(csiNode.Status.StorageHealth[i].HealthConditions, isFault) {
 			return true

@@ -20,6 +20,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/volumehealth"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -200,10 +201,7 @@ func (w *claimWriter) done(pv string, was wantedStatus) {
 
 // upToDate reports whether a claim already has the conditions. A healthy volume needs no status.
 func upToDate(status *v1.VolumeHealthStatus, conditions []v1.VolumeHealthCondition) bool {
-	if status == nil {
-		return len(conditions) == 0
-	}
-	return sameConditions(faultsIn(status.HealthConditions), conditions)
+	return sameConditions(volumehealth.Faults(status), conditions)
 }
 
 // sameConditions compares by status and reason, as the API server does. It ignores order and messages,

@@ -6,7 +6,7 @@
 //
 // Readings come from:
 //   - the controller plugin, which is polled (sweep.go)
-//   - Pod.status.volumeHealth and CSINode.status.storageHealth, which kubelets write on change
+//   - Pod.status.volumeStatuses and CSINode.status.storageHealth, which kubelets write on change
 //     (sources.go, backends.go)
 //   - the node monitors' reports (nodereports.go)
 //   - FailedMount and FailedMapVolume events of pods that wait for their volumes (mounts.go)

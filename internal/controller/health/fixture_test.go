@@ -27,6 +27,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -276,7 +277,7 @@ func newVA(pv, node string) *storagev1.VolumeAttachment {
 // baseObjects are volume "vol" of PersistentVolume "pv", used by pod "p" on node n1.
 func baseObjects(more ...runtime.Object) []runtime.Object {
 	pod := newPod("p", "n1", "pv")
-	pod.Status.VolumeHealth = nil
+	pod.Status.VolumeStatuses = nil
 	return append([]runtime.Object{newPV("pv", "vol"), newClaim("pv"), pod, newVA("pv", "n1"), newLease("n1", t0), newCSINode("n1")}, more...)
 }
 
@@ -359,8 +360,8 @@ func newPod(name, node, pv string, conditions ...v1.VolumeHealthCondition) *v1.P
 			}}},
 		},
 		Status: v1.PodStatus{
-			Phase:        v1.PodRunning,
-			VolumeHealth: []v1.PodVolumeHealth{{Name: "data", HealthConditions: conditions}},
+			Phase:          v1.PodRunning,
+			VolumeStatuses: []v1.PodVolumeStatus{podhealth.Entry("data", time.Time{}, conditions...)},
 		},
 	}
 }

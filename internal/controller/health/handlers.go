@@ -12,6 +12,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/volumehealth"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
@@ -83,7 +84,7 @@ func (m *Monitor) relevant(obj any) bool {
 		return o.Spec.VolumeName != ""
 	case *v1.Pod:
 		mayFailToMount := o.Spec.NodeName != "" && move.WaitsForMounts(o)
-		return mayFailToMount || len(o.Status.VolumeHealth) > 0
+		return mayFailToMount || volumehealth.IsReported(o)
 	case *storagev1.VolumeAttachment:
 		return m.cfg.Drivers.Has(o.Spec.Attacher)
 	case *v1.Node, *storagev1.CSINode:

@@ -134,7 +134,7 @@ func TestVolumeMovedAwayLeavesItsNodeSuspect(t *testing.T) {
 		r.setPod(newPod("p", "n1", "pv", pathsLost))
 		r.sleep(DefaultConfirmAfter)
 		silent := newPod("p", "n1", "pv", pathsLost)
-		silent.Status.VolumeHealth = nil
+		silent.Status.VolumeStatuses = nil
 		r.setPod(silent)
 		r.wantVerdicts(confirmedOnN1)
 		r.must(r.client.CoreV1().Pods("default").Delete(r.ctx, "p", metav1.DeleteOptions{}))

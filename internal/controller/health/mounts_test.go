@@ -15,6 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 )
 
 // waitingPod waits on node n1 for its volumes.
@@ -180,7 +181,7 @@ func TestReportFromBeforeTheMountWaitsForTheNextProbe(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			pod := waitingPod("p", "pv")
-			pod.Status.VolumeHealth = []v1.PodVolumeHealth{{Name: "data", HealthConditions: []v1.VolumeHealthCondition{pathsLost}, LastTransitionTime: metav1.NewTime(t0)}}
+			pod.Status.VolumeStatuses = []v1.PodVolumeStatus{podhealth.Entry("data", t0, pathsLost)}
 			objects := []runtime.Object{newPV("pv", "vol"), newClaim("pv"), pod.DeepCopy(), newVA("pv", "n1"), newLease("n1", t0), nodeWith("n1", v1.ConditionTrue)}
 			run(t, nil, objects, func(r *fixture) {
 				r.waitRenewing(time.Minute)
@@ -192,7 +193,7 @@ func TestReportFromBeforeTheMountWaitsForTheNextProbe(t *testing.T) {
 				r.waitRenewing(time.Minute)
 				r.wantVerdicts(unconfirmedOnN1)
 
-				pod.Status.VolumeHealth[0].HealthConditions = c.next
+				pod.Status.VolumeStatuses[0] = podhealth.Entry("data", t0, c.next...)
 				r.setPod(pod.DeepCopy())
 				r.waitRenewing(30 * time.Second)
 				r.wantVerdicts(c.want...)
@@ -204,7 +205,7 @@ func TestReportFromBeforeTheMountWaitsForTheNextProbe(t *testing.T) {
 func TestReportFromBeforeTheMountCountsWithFailingMounts(t *testing.T) {
 	for lasted, want := range map[time.Duration]string{time.Minute: "vol@n1 Degraded confirmed=true suspect=false", 2 * time.Minute: confirmedOnN1} {
 		pod := waitingPod("p", "pv")
-		pod.Status.VolumeHealth = []v1.PodVolumeHealth{{Name: "data", HealthConditions: []v1.VolumeHealthCondition{pathsLost}}}
+		pod.Status.VolumeStatuses = []v1.PodVolumeStatus{podhealth.Entry("data", time.Time{}, pathsLost)}
 		run(t, nil, []runtime.Object{
 			newPV("pv", "vol"), newClaim("pv"), pod, newVA("pv", "n1"), newLease("n1", t0), nodeWith("n1", v1.ConditionTrue),
 			failedMount(pod, "a", mountError, 0, lasted),

@@ -125,6 +125,12 @@ func (m *Monitor) syncPod(name types.NamespacedName, now time.Time) {
 		m.unresolved.Insert(name)
 	}
 
+	// A kubelet probes a volume before it has mounted it, and a driver may find no fault in a path that does not exist
+	// yet. Counted as a recovery, that would end the suspicion that the previous pod has left on this node.
+	if !volumesMounted(pod) && !m.tracker.hasObservations(podOrigin(pod.UID)) {
+		readings = slices.DeleteFunc(readings, func(r volume.Reading) bool { return len(r.Conditions) == 0 })
+	}
+
 	m.tracker.observeObject(podOrigin(pod.UID), readings, now)
 	if move.IsReady(pod) && pod.DeletionTimestamp == nil {
 		m.tracker.podIsReadySince(podOrigin(pod.UID), move.ReadyChangedAt(pod), now)

@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/volumehealth"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -19,14 +20,14 @@ func (m *Monitor) restore(ctx context.Context, now time.Time) {
 	for name, handle := range m.volumes.handles {
 		key := volume.Key{Handle: handle}
 		claim := m.listers.claimOf(name)
-		hasConditions := claim != nil && claim.Status.HealthStatus != nil && len(faultsIn(claim.Status.HealthStatus.HealthConditions)) > 0
+		hasConditions := claim != nil && len(volumehealth.Faults(claim.Status.HealthStatus)) > 0
 
 		// Only a sweep ends such conditions, so without a Sweeper the verdict would stay for ever.
 		if m.cfg.Sweeper == nil || !hasConditions {
 			continue
 		}
 
-		m.tracker.restoreConditions(key, conditionsOf(claim.Status.HealthStatus.HealthConditions), now)
+		m.tracker.restoreConditions(key, conditionsOf(claim.Status.HealthStatus), now)
 		m.eventReporter.restore(m.tracker.entries[key].status(key), now)
 	}
 

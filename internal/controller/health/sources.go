@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/volumehealth"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -19,16 +20,21 @@ type objects interface {
 	persistentVolume(name string) *v1.PersistentVolume
 }
 
-// podReadings converts Pod.status.volumeHealth to readings for the pod's node. unresolved is true if a
+// podReadings converts the health in Pod.status.volumeStatuses to readings for the pod's node. unresolved is true if a
 // claim or PersistentVolume is not cached yet.
 func podReadings(drivers volume.Drivers, pod *v1.Pod, known objects, now time.Time) (readings []volume.Reading, unresolved bool) {
 	onANode := pod.Spec.NodeName != "" && !kube.Finished(pod)
-	if !onANode || len(pod.Status.VolumeHealth) == 0 {
+	if !onANode {
 		return nil, false
 	}
 
-	for i := range pod.Status.VolumeHealth {
-		entry := &pod.Status.VolumeHealth[i]
+	for _, entry := range pod.Status.VolumeStatuses {
+		// The kubelet writes Healthy for a healthy volume, so an entry without conditions is no report.
+		health := entry.HealthStatus
+		if health == nil || len(health.HealthConditions) == 0 {
+			continue
+		}
+
 		pv, missing := volumeOfPod(pod, entry.Name, known)
 		unresolved = unresolved || missing
 		handle := handleOf(drivers, pv)
@@ -39,14 +45,14 @@ func podReadings(drivers volume.Drivers, pod *v1.Pod, known objects, now time.Ti
 		reading := volume.Reading{
 			Key:        volume.Key{Handle: handle, Node: pod.Spec.NodeName},
 			Source:     volume.SourcePodStatus,
-			Conditions: conditionsOf(entry.HealthConditions),
+			Conditions: conditionsOf(health),
 			Started:    now,
 		}
 
 		switch {
 		case !volumesMounted(pod):
 			markUnmounted(reading.Conditions)
-		case mountedAfter(pod, entry.LastTransitionTime):
+		case mountedAfter(pod, health.LastTransitionTime):
 			reading.Spread = kubeletProbesWithin
 		}
 		readings = append(readings, reading)
@@ -121,20 +127,10 @@ func isEphemeral(pod *v1.Pod, name string) bool {
 	})
 }
 
-// Kubernetes 1.37 says that all is well by an empty list, and 1.38 by a condition with one of these statuses.
-const (
-	volumeHealthy  v1.VolumeHealthStatusType         = "Healthy"
-	storageHealthy storagev1.StorageHealthStatusType = "StorageHealthy"
-)
-
-// faultsIn returns the conditions that report a fault.
-func faultsIn(stored []v1.VolumeHealthCondition) []v1.VolumeHealthCondition {
-	return slices.DeleteFunc(slices.Clone(stored), func(c v1.VolumeHealthCondition) bool { return c.Status == volumeHealthy })
-}
-
-func conditionsOf(stored []v1.VolumeHealthCondition) []volume.Condition {
+// conditionsOf returns the faults in the health of a pod's volume or of a claim.
+func conditionsOf(status *v1.VolumeHealthStatus) []volume.Condition {
 	var conditions []volume.Condition
-	for _, c := range faultsIn(stored) {
+	for _, c := range volumehealth.Faults(status) {
 		conditions = append(conditions, volume.Condition{Kind: kindOf(c.Status), Reason: c.Reason, Message: c.Message})
 	}
 	return conditions
@@ -162,8 +158,8 @@ type attachedVolume struct {
 	mayWork bool
 }
 
-// csiNodeReadings converts CSINode.status.storageHealth to a reading for each attached volume. The
-// kubelet removes the driver's entry on recovery, so a missing entry means healthy as long as the
+// csiNodeReadings converts CSINode.status.storageHealth to a reading for each attached volume. A kubelet
+// of Kubernetes 1.37 removes the driver's entry on recovery, so a missing entry means healthy as long as the
 // driver is registered.
 func csiNodeReadings(drivers volume.Drivers, node *storagev1.CSINode, attached []attachedVolume, now time.Time) []volume.Reading {
 	var readings []volume.Reading
@@ -197,7 +193,7 @@ func storageConditions(stored []storagev1.StorageHealthCondition, on attachedVol
 	var conditions []volume.Condition
 	for i := range stored {
 		c := &stored[i]
-		if c.Status == storageHealthy {
+		if c.Status == storagev1.StorageHealthy {
 			continue
 		}
 		if c.AccessMode != nil && !slices.Contains(on.accessModes, *c.AccessMode) {

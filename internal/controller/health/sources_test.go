@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 )
 
 type fakeObjects struct {
@@ -47,16 +48,18 @@ func TestPodReadings(t *testing.T) {
 		unresolved bool
 		conditions []volume.Condition
 	}{
-		"bound":   {want: true, conditions: reported},
-		"healthy": {change: func() { pod.Status.VolumeHealth[0].HealthConditions = nil }, want: true},
+		"bound":             {want: true, conditions: reported},
+		"healthy":           {change: func() { pod.Status.VolumeStatuses[0] = podhealth.Entry("data", t0) }, want: true},
+		"not reported yet":  {change: func() { pod.Status.VolumeStatuses[0].HealthStatus.HealthConditions = nil }},
+		"only a host phase": {change: func() { pod.Status.VolumeStatuses[0].HealthStatus = nil }},
 		"unknown category": {
-			change: func() { pod.Status.VolumeHealth[0].HealthConditions[0].Status = "Haunted" },
+			change: func() { pod.Status.VolumeStatuses[0].HealthStatus.HealthConditions[0].Status = "Haunted" },
 			want:   true, conditions: []volume.Condition{{Kind: volume.UnknownCondition, Reason: "PathsLost", Message: "no path"}},
 		},
 		"pod without a node":   {change: func() { pod.Spec.NodeName = "" }},
 		"pod finished":         {change: func() { pod.Status.Phase = v1.PodFailed }},
-		"no status":            {change: func() { pod.Status.VolumeHealth = nil }},
-		"no such volume":       {change: func() { pod.Status.VolumeHealth[0].Name = "other" }},
+		"no status":            {change: func() { pod.Status.VolumeStatuses = nil }},
+		"no such volume":       {change: func() { pod.Status.VolumeStatuses[0].Name = "other" }},
 		"another driver":       {change: func() { pv.Spec.CSI.Driver = "other" }},
 		"no CSI":               {change: func() { pv.Spec.CSI = nil }},
 		"claim forged":         {change: func() { pv.Spec.ClaimRef.UID = "other" }},
@@ -138,7 +141,7 @@ func TestHealthyOfAClaimIsNoFault(t *testing.T) {
 		"beside a fault": {[]v1.VolumeHealthCondition{healthy, lost}, volume.StateInaccessible},
 		"unknown":        {[]v1.VolumeHealthCondition{{Status: "Unknown"}}, volume.StateDegraded},
 	} {
-		if got, _ := classify(conditionsOf(c.stored)); got != c.want {
+		if got, _ := classify(conditionsOf(&v1.VolumeHealthStatus{HealthConditions: c.stored})); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 		if got := upToDate(&v1.VolumeHealthStatus{HealthConditions: c.stored}, nil); got != (c.want == volume.StateHealthy) {

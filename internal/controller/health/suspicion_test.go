@@ -8,6 +8,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 )
 
 func suspectBriefly(c *Config) { c.SuspectFor = 5 * time.Second }
@@ -38,9 +39,29 @@ func TestSuspicionEndsIfAnotherPodRunsWithTheVolume(t *testing.T) {
 		r.waitRenewing(time.Minute)
 		fakeapi.Delete[v1.Pod](r.client, "default", "p")
 		next := newPod("q", "n1", "pv")
-		next.Status.VolumeHealth = nil
+		next.Status.VolumeStatuses = nil
 		r.client.Add(next)
 		r.waitRenewing(6 * time.Second)
+		r.wantVerdicts()
+	})
+}
+
+// A kubelet reports Healthy for a volume that it has not mounted yet.
+func TestHealthyReportEndsASuspicionOnlyAfterTheMount(t *testing.T) {
+	run(t, nil, baseObjects(), func(r *fixture) {
+		r.setPod(newPod("p", "n1", "pv", pathsLost))
+		r.waitRenewing(time.Minute)
+		fakeapi.Delete[v1.Pod](r.client, "default", "p")
+
+		next := waitingPod("q", "pv")
+		next.Status.VolumeStatuses = []v1.PodVolumeStatus{podhealth.Entry("data", t0)}
+		r.client.Add(next.DeepCopy())
+		r.waitRenewing(time.Second)
+		r.wantVerdicts(suspectOnN1)
+
+		next.Status.Conditions[0].Status = v1.ConditionTrue
+		r.setPod(next)
+		r.waitRenewing(time.Second)
 		r.wantVerdicts()
 	})
 }

@@ -7,13 +7,14 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/volumehealth"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 // ReportsLostVolume reports whether the pod's own status has an inaccessible volume.
 func ReportsLostVolume(pod *v1.Pod) bool {
-	return slices.ContainsFunc(pod.Status.VolumeHealth, func(entry v1.PodVolumeHealth) bool {
-		return slices.ContainsFunc(entry.HealthConditions, func(c v1.VolumeHealthCondition) bool { return c.Status == v1.VolumeHealthInaccessible })
+	return slices.ContainsFunc(pod.Status.VolumeStatuses, func(entry v1.PodVolumeStatus) bool {
+		return slices.ContainsFunc(volumehealth.Faults(entry.HealthStatus), func(c v1.VolumeHealthCondition) bool { return c.Status == v1.VolumeHealthInaccessible })
 	})
 }
 

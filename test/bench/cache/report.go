@@ -21,7 +21,7 @@ type options struct {
 	runs, largest int
 }
 
-const preamble = `The actual state of the world: pkg/attach/cache in mode Modern beside the package of Kubernetes 1.37.4,
+const preamble = `The actual state of the world: pkg/attach/cache in mode Modern beside the package of Kubernetes 1.38.0,
 the same attachments in both, in turn. Figures are medians of the runs, with the lowest and the highest.
   per-node query   GetAttachedVolumesForNode
   idle tick        GetVolumesToReportAttached while no node is to be reported; busy: one node is made so and reported

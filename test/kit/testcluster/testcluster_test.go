@@ -62,7 +62,7 @@ func TestCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.HasPrefix(version.GitVersion, "v1.37.") {
+	if !strings.HasPrefix(version.GitVersion, "v1.38.") {
 		t.Errorf("the server's version is %s", version.GitVersion)
 	}
 	t.Run("service account", func(t *testing.T) { testServiceAccount(t, c) })

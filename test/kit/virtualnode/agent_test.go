@@ -24,6 +24,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/csinode/csinodetest"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/mount"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/nodectl"
@@ -368,14 +369,14 @@ func TestAgentMountsAndReportsHealth(t *testing.T) {
 	eventually(t, "the pod runs", func() bool { return r.pod("w").Status.Phase == v1.PodRunning })
 	d.SetHealth(&csi.VolumeHealth_VolumeHealthEntry{Status: csi.VolumeHealthErrorType_INACCESSIBLE, Reason: "PathDown"})
 	eventually(t, "the health is reported", func() bool {
-		h := r.pod("w").Status.VolumeHealth
-		return len(h) == 1 && h[0].Name == "d" && len(h[0].HealthConditions) == 1
+		pod := r.pod("w")
+		return podhealth.Reports(pod, v1.VolumeHealthInaccessible) && pod.Status.VolumeStatuses[0].Name == "d"
 	})
 	d.Fail("Health", codes.Unavailable) // A failed health call changes nothing.
 	d.SetHealth()
-	steadily(t, "a failed call changes nothing", func() bool { return len(r.pod("w").Status.VolumeHealth[0].HealthConditions) == 1 })
+	steadily(t, "a failed call changes nothing", func() bool { return podhealth.Reports(r.pod("w"), v1.VolumeHealthInaccessible) })
 	d.Fail("Health", codes.OK)
-	eventually(t, "the recovery is reported", func() bool { return len(r.pod("w").Status.VolumeHealth[0].HealthConditions) == 0 })
+	eventually(t, "the recovery is reported", func() bool { return podhealth.Reports(r.pod("w"), v1.VolumeHealthHealthy) })
 	r.stop()
 	calls := slices.DeleteFunc(d.Methods(), func(c string) bool { return strings.HasPrefix(c, "Health") })
 	if got := strings.Join(calls, ", "); got != "Stage vol, Publish vol, Unpublish vol, Unstage vol" {
@@ -394,7 +395,7 @@ func TestAgentReportsHealthOfAVolumeThatFailsToMount(t *testing.T) {
 	r.awaitWatches()
 	r.createPod(writerPod("w"))
 	r.attach()
-	eventually(t, "the health is reported", func() bool { return len(r.pod("w").Status.VolumeHealth) == 1 })
+	eventually(t, "the health is reported", func() bool { return podhealth.Reports(r.pod("w"), v1.VolumeHealthInaccessible) })
 	if phase := r.pod("w").Status.Phase; phase != v1.PodPending {
 		t.Errorf("the pod is %s", phase)
 	}

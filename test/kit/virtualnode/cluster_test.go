@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/testcluster"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/csinode/csinodetest"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/virtualnode/mount"
@@ -142,12 +143,9 @@ func testVolumePod(t *testing.T, node *agentRig, driver *csinodetest.Driver) {
 		}
 	}
 	driver.SetHealth(&csi.VolumeHealth_VolumeHealthEntry{Status: csi.VolumeHealthErrorType_INACCESSIBLE, Reason: "PathDown"})
-	eventually(t, "the API keeps the health", func() bool {
-		h := node.pod("writer").Status.VolumeHealth
-		return len(h) == 1 && len(h[0].HealthConditions) == 1
-	})
+	eventually(t, "the API keeps the health", func() bool { return podhealth.Reports(node.pod("writer"), v1.VolumeHealthInaccessible) })
 	driver.SetHealth()
-	eventually(t, "the API keeps the recovery", func() bool { return len(node.pod("writer").Status.VolumeHealth[0].HealthConditions) == 0 })
+	eventually(t, "the API keeps the recovery", func() bool { return podhealth.Reports(node.pod("writer"), v1.VolumeHealthHealthy) })
 	node.delete("writer", metav1.DeleteOptions{})
 	eventually(t, "the volume is detached", func() bool {
 		_, err := vas.Get(t.Context(), name, metav1.GetOptions{})

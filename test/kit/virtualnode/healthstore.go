@@ -5,27 +5,27 @@ import (
 	"sync"
 
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 )
 
-// healthStore keeps Pod.status.volumeHealth of every pod. It follows the
-// kubelet: only a change of the set of (status, reason) counts, a volume that was
-// never unhealthy has no entry, and one that recovered keeps an empty one.
+// healthStore keeps Pod.status.volumeStatuses of every pod. As in the
+// kubelet, only a change of the set of (status, reason) counts.
 type healthStore struct {
 	clock clock.PassiveClock
 
 	mu   sync.Mutex
-	pods map[types.UID][]v1.PodVolumeHealth
+	pods map[types.UID][]v1.PodVolumeStatus
 }
 
 func newHealthStore(c clock.PassiveClock) *healthStore {
-	return &healthStore{clock: c, pods: map[types.UID][]v1.PodVolumeHealth{}}
+	return &healthStore{clock: c, pods: map[types.UID][]v1.PodVolumeStatus{}}
 }
 
 // seed initializes an unknown pod from its API status.
-func (s *healthStore) seed(uid types.UID, health []v1.PodVolumeHealth) {
+func (s *healthStore) seed(uid types.UID, health []v1.PodVolumeStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.pods[uid]; !ok {
@@ -33,7 +33,7 @@ func (s *healthStore) seed(uid types.UID, health []v1.PodVolumeHealth) {
 	}
 }
 
-func (s *healthStore) get(uid types.UID) ([]v1.PodVolumeHealth, bool) {
+func (s *healthStore) get(uid types.UID) ([]v1.PodVolumeStatus, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	health, ok := s.pods[uid]
@@ -46,23 +46,19 @@ func (s *healthStore) forget(uid types.UID) {
 	delete(s.pods, uid)
 }
 
-// set stores a volume's conditions, and reports whether they changed.
-func (s *healthStore) set(uid types.UID, volume string, conditions []v1.VolumeHealthCondition) bool {
+// set stores a volume's faults, and reports whether its health changed.
+func (s *healthStore) set(uid types.UID, volume string, faults []v1.VolumeHealthCondition) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	health, ok := s.pods[uid]
 	if !ok {
 		return false // The pod is gone, or not synced yet.
 	}
-	i := slices.IndexFunc(health, func(h v1.PodVolumeHealth) bool { return h.Name == volume })
-	var old []v1.VolumeHealthCondition
-	if i >= 0 {
-		old = health[i].HealthConditions
-	}
-	if sameConditions(old, conditions) {
+	i := slices.IndexFunc(health, func(h v1.PodVolumeStatus) bool { return h.Name == volume })
+	entry := podhealth.Entry(volume, s.clock.Now(), faults...)
+	if i >= 0 && sameConditions(health[i].HealthStatus.HealthConditions, entry.HealthStatus.HealthConditions) {
 		return false
 	}
-	entry := v1.PodVolumeHealth{Name: volume, HealthConditions: conditions, LastTransitionTime: metav1.NewTime(s.clock.Now())}
 	health = slices.Clone(health)
 	if i >= 0 {
 		health[i] = entry

@@ -11,6 +11,8 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	testingclock "k8s.io/utils/clock/testing"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 )
 
 func TestHealthStore(t *testing.T) {
@@ -22,8 +24,8 @@ func TestHealthStore(t *testing.T) {
 		t.Error("a pod that is not known changed")
 	}
 	s.seed("u", nil)
-	if s.set("u", "v", nil) {
-		t.Error("a volume that was never unhealthy has become healthy")
+	if !s.set("u", "v", nil) || s.set("u", "v", nil) {
+		t.Error("a healthy volume is not reported exactly once")
 	}
 	if !s.set("u", "v", []v1.VolumeHealthCondition{down}) {
 		t.Error("no change by the first condition")
@@ -42,11 +44,11 @@ func TestHealthStore(t *testing.T) {
 		t.Error("no change by the recovery")
 	}
 	got, _ := s.get("u")
-	want := []v1.PodVolumeHealth{{Name: "v", LastTransitionTime: metav1.NewTime(t0.Add(time.Hour))}}
+	want := []v1.PodVolumeStatus{podhealth.Entry("v", t0.Add(time.Hour))}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
-	s.seed("u", []v1.PodVolumeHealth{{Name: "x"}}) // Known already.
+	s.seed("u", []v1.PodVolumeStatus{{Name: "x"}}) // Known already.
 	if got, _ := s.get("u"); len(got) != 1 || got[0].Name != "v" {
 		t.Errorf("seeded over: %v", got)
 	}
@@ -60,7 +62,7 @@ func TestHealthStore(t *testing.T) {
 func TestHealthStoreAfterRestart(t *testing.T) {
 	down := []v1.VolumeHealthCondition{{Status: v1.VolumeHealthInaccessible, Reason: "PathDown"}}
 	s := newHealthStore(testingclock.NewFakePassiveClock(t0))
-	s.seed("u", []v1.PodVolumeHealth{{Name: "v", HealthConditions: down}})
+	s.seed("u", []v1.PodVolumeStatus{podhealth.Entry("v", t0, down...)})
 	if s.set("u", "v", down) {
 		t.Error("what the API has was taken for news")
 	}

@@ -22,7 +22,7 @@ const annotationAttachDetach = "volumes.kubernetes.io/controller-managed-attach-
 
 // kubeletVersion is the version of the kubelet's behaviour that the agent
 // follows.
-const kubeletVersion = "v1.37.2-virtualnode"
+const kubeletVersion = "v1.38.0-virtualnode"
 
 // nodeProvider implements kri.NodeProvider.
 type nodeProvider struct {

@@ -118,9 +118,9 @@ func (p *podProvider) DeletePod(ctx context.Context, pod *v1.Pod) error {
 // RefreshPodStatus adds the host's address and the health of the pod's volumes.
 func (p *podProvider) RefreshPodStatus(pod *v1.Pod, status *v1.PodStatus) {
 	status.HostIP, status.HostIPs = p.cfg.IP, []v1.HostIP{{IP: p.cfg.IP}}
-	status.VolumeHealth = pod.Status.VolumeHealth
+	status.VolumeStatuses = pod.Status.VolumeStatuses
 	if health, ok := p.health.get(pod.UID); ok {
-		status.VolumeHealth = health
+		status.VolumeStatuses = health
 	}
 }
 
@@ -200,7 +200,7 @@ func (p *podProvider) remember(pod *v1.Pod) error {
 	if err := process.WriteJSON(filepath.Join(dir, podFile), pod); err != nil {
 		return fmt.Errorf("saving the pod: %w", err)
 	}
-	p.health.seed(pod.UID, pod.Status.VolumeHealth)
+	p.health.seed(pod.UID, pod.Status.VolumeStatuses)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.pods[pod.UID] = pod

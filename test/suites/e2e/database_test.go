@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
@@ -304,7 +305,7 @@ func (db *database) wantNoAction(ctx context.Context) {
 }
 
 func abnormal(pod *v1.Pod) bool {
-	return pod != nil && slices.ContainsFunc(pod.Status.VolumeHealth, func(h v1.PodVolumeHealth) bool { return len(h.HealthConditions) > 0 })
+	return pod != nil && podhealth.Reports(pod, v1.VolumeHealthInaccessible)
 }
 
 // startDatabases starts n databases on one node and waits until all run.

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/simctl"
 )
@@ -123,7 +124,7 @@ func TestPiraeusPR16_Longhorn2947_StuckPodIsDeletedBeforeItsAttachment(t *testin
 	}
 	signal := at("the pod's status reports the failure", func(ch rig.Change) bool {
 		pod, ok := ch.New.(*v1.Pod)
-		return ok && pod.UID == old.UID && slices.ContainsFunc(pod.Status.VolumeHealth, func(h v1.PodVolumeHealth) bool { return len(h.HealthConditions) > 0 })
+		return ok && pod.UID == old.UID && podhealth.Reports(pod, v1.VolumeHealthInaccessible)
 	})
 	podGone := at("the old pod is gone", func(ch rig.Change) bool {
 		pod, ok := ch.Old.(*v1.Pod)

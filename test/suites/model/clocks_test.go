@@ -28,9 +28,9 @@ func (s skew) forPod(edit func(*v1.Pod)) func(*v1.Pod) {
 				pod.Status.Conditions[i].LastTransitionTime = metav1.NewTime(s.now())
 			}
 		}
-		for i, entry := range pod.Status.VolumeHealth {
-			if entry.LastTransitionTime.Time.Equal(time.Now()) {
-				pod.Status.VolumeHealth[i].LastTransitionTime = metav1.NewTime(s.now())
+		for _, entry := range pod.Status.VolumeStatuses {
+			if entry.HealthStatus.LastTransitionTime.Time.Equal(time.Now()) {
+				entry.HealthStatus.LastTransitionTime = metav1.NewTime(s.now())
 			}
 		}
 		for _, c := range pod.Status.ContainerStatuses {

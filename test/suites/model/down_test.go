@@ -15,6 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 )
 
 const confirmN0 = "kubectl ha-sidecar confirm-off n0"
@@ -123,7 +124,7 @@ func TestPodThatCannotMountIsDownBeforeThatIsConfirmed(t *testing.T) {
 			w.machine("n0").mute = true
 			w.editPod("db-0", func(pod *v1.Pod) {
 				conditions := []v1.VolumeHealthCondition{{Status: v1.VolumeHealthInaccessible, Reason: "NoPath"}}
-				pod.Status = v1.PodStatus{Phase: v1.PodPending, VolumeHealth: []v1.PodVolumeHealth{{Name: "data", HealthConditions: conditions, LastTransitionTime: metav1.Now()}}}
+				pod.Status = v1.PodStatus{Phase: v1.PodPending, VolumeStatuses: []v1.PodVolumeStatus{podhealth.Entry("data", time.Now(), conditions...)}}
 			})
 		})
 		w.run(30 * time.Second)

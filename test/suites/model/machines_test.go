@@ -18,6 +18,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 )
 
 // renewInterval is how often a kubelet renews its Lease, and reports the volumes that it has unmounted.
@@ -384,7 +385,7 @@ func (w *world) startPod(m *machine, node *v1.Node, pod *v1.Pod) {
 	case !mustLeave(pod, node) && w.canMount(m, workload) && w.mountScratchVolume(m, pod) && w.mountVolume(m, pod):
 		m.runs[workload] = pod.UID
 		w.reportVolumesInUse(m)
-		w.editPod(pod.Name, func(pod *v1.Pod) { w.startContainers(pod); pod.Status.VolumeHealth = nil })
+		w.editPod(pod.Name, func(pod *v1.Pod) { w.startContainers(pod); pod.Status.VolumeStatuses = nil })
 	case podCondition(pod, v1.PodReadyToStartContainers).Status != v1.ConditionFalse:
 		w.editPod(pod.Name, setWaiting)
 	}
@@ -408,27 +409,24 @@ func (w *world) canMount(m *machine, name string) bool {
 	return attachment.Status.Attached && !m.storageLost && !m.neverMounts && w.storage.admits(m, name)
 }
 
-// reportVolumeHealth writes only a change, so a recovery leaves an entry without conditions.
+// reportVolumeHealth writes only a change. The first probe of a healthy volume is one.
 func (w *world) reportVolumeHealth(m *machine, pod *v1.Pod) {
-	entry := v1.PodVolumeHealth{Name: "data", LastTransitionTime: metav1.Now()}
+	var faults []v1.VolumeHealthCondition
 	if m.broken.Has(workloadOf(pod)) {
-		entry.HealthConditions = []v1.VolumeHealthCondition{{Status: v1.VolumeHealthInaccessible, Reason: "IOError"}}
+		faults = []v1.VolumeHealthCondition{{Status: v1.VolumeHealthInaccessible, Reason: "IOError"}}
 	}
 	if m.cannotKill(workloadOf(pod)) {
-		entry.HealthConditions[0].Reason = "NotResponding"
+		faults[0].Reason = "NotResponding"
 	}
 
-	var reported []v1.VolumeHealthCondition
-	if len(pod.Status.VolumeHealth) > 0 {
-		reported = pod.Status.VolumeHealth[0].HealthConditions
+	entries := []v1.PodVolumeStatus{podhealth.Entry("data", time.Now(), faults...)}
+	if usesScratchVolume(pod) {
+		entries = append(entries, podhealth.Entry(scratchVolumeName, time.Now(), faults...))
 	}
-	if !slices.Equal(reported, entry.HealthConditions) {
-		entries := []v1.PodVolumeHealth{entry}
-		if usesScratchVolume(pod) {
-			entry.Name = scratchVolumeName
-			entries = append(entries, entry)
-		}
-		w.editPod(pod.Name, func(pod *v1.Pod) { pod.Status.VolumeHealth = entries })
+
+	reported := pod.Status.VolumeStatuses
+	if len(reported) == 0 || !slices.Equal(reported[0].HealthStatus.HealthConditions, entries[0].HealthStatus.HealthConditions) {
+		w.editPod(pod.Name, func(pod *v1.Pod) { pod.Status.VolumeStatuses = entries })
 	}
 }
 

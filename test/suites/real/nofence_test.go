@@ -9,12 +9,13 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/simctl"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"
 )
 
-// With --fence=none and no node monitor. The kubelet asks the driver about health, as it can from 1.37 on.
+// With --fence=none and no node monitor. The kubelet asks the driver about health, and writes it where Kubernetes 1.38 has it.
 func TestWithoutFenceOrMonitor(t *testing.T) {
 	c := startCluster(t, rig.Config{
 		Health: "v1.13", NodeArgs: []string{"--volume-stats-agg-period=2s"},
@@ -54,7 +55,7 @@ func reportBeforeTheMount(c cluster) {
 	w.create()
 	w.awaitPodOn(home)
 	w.awaitEvent(w.pod.Name, "FailedMount", w.pv.Name)
-	c.await("the kubelet reports the volume that it cannot mount", func() bool { return len(w.current().Status.VolumeHealth) > 0 })
+	c.await("the kubelet reports the volume that it cannot mount", func() bool { return podhealth.Reports(w.current(), v1.VolumeHealthInaccessible) })
 	w.awaitEvent(w.name, health.EventAbnormal, "from node "+home)
 
 	// The kubelet keeps its last answer while the driver gives none, as it does between two probes.

@@ -30,13 +30,14 @@ type theirs struct {
 func newScheduler(ctx context.Context, t *testing.T) *theirs {
 	t.Helper()
 	client := fake.NewClientset()
-	s := &theirs{snapshot: schedulercache.NewEmptySnapshot(), informed: informers.NewSharedInformerFactory(client, 0)}
+	s := &theirs{informed: informers.NewSharedInformerFactory(client, 0)}
 	made, err := scheduler.New(ctx, client, s.informed, nil, func(string) events.EventRecorderLogger { return nil },
-		scheduler.WithNodeInfoSnapshot(s.snapshot), scheduler.WithParallelism(1))
+		scheduler.WithParallelism(1))
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.profile = made.Profiles[v1.DefaultSchedulerName]
+	s.snapshot = s.profile.SnapshotSharedLister().(*schedulercache.Snapshot)
 	return s
 }
 
