@@ -128,7 +128,7 @@ func groupsToPlace(c *clusterView, cl *closure) (groups []podGroup) {
 func noteUnchecked(_ situation, m *plannedMove) (findings move.Findings) {
 	for _, p := range m.pods {
 		if unchecked := placement.Unchecked(p.pod); len(unchecked) > 0 && p.way.NeedsDestination() {
-			findings = findings.With(because(move.DestinationUnchecked, fmt.Sprintf("not checked for pod %s: %s", move.PodName(p.pod), strings.Join(unchecked, "; "))))
+			findings = findings.With(becauseOf(p.pod, move.DestinationUnchecked, fmt.Sprintf("not checked for pod %s: %s", move.PodName(p.pod), strings.Join(unchecked, "; "))))
 		}
 	}
 	return findings
@@ -159,6 +159,7 @@ func checkOverdueNodes(s situation, m *plannedMove) move.Findings {
 				Reason: move.NoFreeNode, Until: until, Remedy: "if this lasts, cordon that node",
 				Detail: fmt.Sprintf("pod %s could be scheduled to node %s, which no longer renews its Lease; the move begins when Kubernetes has noticed that, or at %s",
 					move.PodName(p.pod), overdue[i], text.Time(until)),
+				Names: move.NamespacesOf(p.pod),
 			}}
 		}
 	}

@@ -218,7 +218,7 @@ func placeTogether(c *clusterView, n *nodePlan, outcomes map[*v1.Pod]outcome) {
 			outcomes[p.pod] = outcome{result: status.Delayed, way: outcomes[p.pod].way, why: why}
 		default:
 			outcomes[p.pod] = blockedBy(move.Finding{Reason: move.NowhereToGo, Remedy: "add capacity for the pods of one node", Detail: fmt.Sprintf(
-				"pod %s would be deleted, but no node can run it beside the other pods that leave node %s", move.PodName(p.pod), n.name)})
+				"pod %s would be deleted, but no node can run it beside the other pods that leave node %s", move.PodName(p.pod), n.name)}.Naming(p.pod))
 		}
 	}
 }

@@ -50,9 +50,9 @@ func (u use) on(node string) volume.Key { return volume.Key{Handle: u.handle, No
 func (p *podView) leaves() bool { return p.way != move.Stay }
 func (p *podView) stays() bool  { return p.way == move.Stay }
 
-func (p *podView) stay(reason move.Reason, detail string) {
+func (p *podView) stay(why move.Finding) {
 	p.way = move.Stay
-	p.objection = move.Finding{Reason: reason, Detail: detail}
+	p.objection = why
 }
 
 // ownUses are the uses of the driver's volumes.

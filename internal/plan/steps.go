@@ -3,6 +3,8 @@ package plan
 import (
 	"time"
 
+	v1 "k8s.io/api/core/v1"
+
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
@@ -79,6 +81,11 @@ func whileAllowed(check step) step {
 // because returns one finding. An empty detail stands for the meaning in the table of reasons.
 func because(reason move.Reason, detail string) move.Findings {
 	return move.Findings{{Reason: reason, Detail: detail}}
+}
+
+// becauseOf returns one finding whose detail names a pod.
+func becauseOf(pod *v1.Pod, reason move.Reason, detail string) move.Findings {
+	return move.Findings{move.Finding{Reason: reason, Detail: detail}.Naming(pod)}
 }
 
 // becauseUntil returns one finding that may expire at a time.

@@ -16,7 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
@@ -204,10 +203,12 @@ func (hac *HAController) reportStep(ctx context.Context, op *operation, err erro
 	}
 
 	hac.metrics.failures.Inc()
+
+	// The pods of one move can be of several namespaces, and the error may be about any of them.
+	named := move.NamespacesOf(op.pods...)
 	for _, obj := range op.subjects() {
-		// The pods of one move can be of several namespaces, and the error may be about any of them.
 		cause := err.Error()
-		if events.NamesOtherNamespace(cause, obj.GetNamespace()) {
+		if named.HasOtherThan(obj.GetNamespace()) {
 			cause = "the error involves another namespace, so only ha-sidecar's log has it"
 		}
 		hac.event(obj, v1.EventTypeWarning, StepFailedEventReason,

@@ -6,9 +6,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 func TestStepsThatAreForbiddenAreReported(t *testing.T) {
@@ -43,17 +45,22 @@ func TestALastingRefusalIsReportedAgain(t *testing.T) {
 }
 
 func TestFailedStepShowsNothingOfAnotherNamespace(t *testing.T) {
-	for cause, shown := range map[string]bool{"deleting pod ns/q": true, "deleting pod bank/db": false, "claim ns-2/data": false} {
+	for namespace, want := range map[string]string{"ns": "the webhook is down", "bank": "involves another namespace", "ns-2": "involves another namespace"} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
-			s.failWrites("delete pods", errors.New(cause))
+			p, q := aPod("p", "a"), aPod("q", "b")
+			s := newFixture(t, aNode(false), []string{"a"}, p)
+
+			q.Namespace = namespace
+			objects := aVolume("b")
+			objects[1].(*v1.PersistentVolumeClaim).Namespace = namespace
+			s.client.Add(append(objects, q)...)
+			closure := append(targetsOf([]string{"a"}, p.UID).byPV["a"], targetsOf([]string{"b"}, q.UID).byPV["b"]...)
+			s.targets.set(map[string][]volume.Target{"a": closure, "b": closure})
+
+			s.failWrites("delete pods", errors.New("the webhook is down"))
 			s.failover()
 			s.stop()
 
-			want := "involves another namespace"
-			if shown {
-				want = cause
-			}
 			s.wantMessage("FailoverStepFailed p ", want)
 		})
 	}

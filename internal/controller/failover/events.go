@@ -222,16 +222,11 @@ func eventDelay(why move.Finding) time.Duration {
 // maxMessage bounds an event's message below the 1024 bytes of the API.
 const maxMessage = 700
 
-// formatReasons words findings for the users of a namespace. One that names an object of another namespace is given
-// without its details. namespace is empty for a VolumeAttachment, whose events Kubernetes stores in the namespace default.
+// formatReasons words findings for the users of a namespace. namespace is empty for a VolumeAttachment.
 func formatReasons(findings move.Findings, subject move.Subject, namespace string) string {
 	parts := make([]string, len(findings))
 	for i, f := range findings {
-		message := f.EventMessage(subject)
-		if events.NamesOtherNamespace(message, namespace) {
-			message = subject.Reword(f.Reason.Row().Meaning) + "; this involves another namespace, so ask an administrator to run kubectl ha-sidecar status"
-		}
-		parts[i] = string(f.Reason) + ": " + message
+		parts[i] = string(f.Reason) + ": " + f.EventMessageIn(namespace, subject)
 	}
 	return text.Truncate(strings.Join(slices.Compact(parts), ". "), maxMessage)
 }

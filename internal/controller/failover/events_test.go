@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 	"k8s.io/klog/v2/ktesting"
 
@@ -99,23 +102,51 @@ func TestEventNamesNothingOfAnotherNamespace(t *testing.T) {
 }
 
 func TestEventKeepsTheDetailsOfItsOwnNamespace(t *testing.T) {
-	for message, shown := range map[string]bool{
-		"pod shop/db has ha-sidecar.io/failover=x": true,
-		"dial tcp: i/o timeout":                    true,
-		"no other node can take pod shop/db: n2 has host port 80 taken by pod bank/db": false,
-		"no other node can take pod shop/db with bank/db: n2 is cordoned":              false,
-		"there is no Namespace bank, which may opt out":                                false,
-		"the claim shop-2/data does not exist":                                         false,
+	for named, shown := range map[string]bool{"": true, "shop": true, "shop shop": true, "bank": false, "shop bank": false, "bank shop": false, "shop-2": false} {
+		why := move.Finding{Reason: move.NowhereToGo, Detail: "the details"}.NamingNamespace(strings.Fields(named)...)
+		if got := formatReasons(move.Findings{why}, move.Subject{}, "shop"); strings.Contains(got, why.Detail) != shown {
+			t.Errorf("a finding about %q became %q", named, got)
+		}
+	}
+}
+
+func TestEventNamesNoPodOfAnotherNamespaceThatIsInTheWay(t *testing.T) {
+	w := plantest.New().Add("node n1", "node n2", "volume data", "attached data n1", "pod db-0 on=n1 uses=data", "namespace bank", "pod teller ns=bank on=n2")
+	for _, pod := range w.Pods {
+		pod.Spec.Containers[0].Ports = []v1.ContainerPort{{HostPort: 80}}
+	}
+
+	run(t, w, func(t *testing.T, r *rig) {
+		r.health.set(fails("data", "n1"))
+		r.wantSent("", time.Second)
+		if events := r.events.drain(); len(events) != 1 || strings.Contains(events[0], "teller") || !strings.Contains(events[0], "NowhereToGo") {
+			t.Errorf("events %q", events)
+		}
+	})
+}
+
+func TestRemedyInAnEventNamesNoNeighbourOfAnotherNamespace(t *testing.T) {
+	teller := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "bank", Name: "teller"}}
+	veto := move.Veto{Pod: teller, Finding: move.Finding{Reason: move.NeighbourOptedOut, Detail: "pod bank/teller is opted out"}.Naming(teller)}
+
+	for name, c := range map[string]struct {
+		why     move.Finding
+		subject move.Subject
+	}{
+		"its veto":         {move.Finding{Reason: move.NoFence}, move.Subject{NodeDeleted: true}.WithVetoes([]move.Veto{veto})},
+		"its unsafe drain": {move.Finding{Reason: move.NowhereToGo, Remedy: "drain the node"}, move.Subject{Undrainable: types.NamespacedName{Namespace: "bank", Name: "teller"}}},
 	} {
-		if got := formatReasons(move.Findings{{Reason: move.NowhereToGo, Detail: message}}, move.Subject{}, "shop"); strings.Contains(got, message) != shown {
-			t.Errorf("%q became %q", message, got)
+		for namespace, shown := range map[string]bool{"bank": true, "shop": false, "": false} {
+			if got := formatReasons(move.Findings{c.why}, c.subject, namespace); strings.Contains(got, "bank/teller") != shown {
+				t.Errorf("%s, in namespace %q: %s", name, namespace, got)
+			}
 		}
 	}
 }
 
 // Kubernetes stores the events of a VolumeAttachment in the namespace default.
 func TestEventOfAnAttachmentNamesNoPod(t *testing.T) {
-	if got := formatReasons(move.Findings{{Reason: move.OptedOut, Detail: "pod bank/db is opted out"}}, move.Subject{}, ""); strings.Contains(got, "bank") {
+	if got := formatReasons(move.Findings{move.Finding{Reason: move.OptedOut, Detail: "pod bank/db is opted out"}.NamingNamespace("bank")}, move.Subject{}, ""); strings.Contains(got, "bank") {
 		t.Errorf("the event says %q", got)
 	}
 }

@@ -159,6 +159,9 @@ func (c *Controller) deleteEvicted(ctx context.Context, node *v1.Node, p *progre
 	return err
 }
 
+// errPodDeletion begins an error that names a pod.
+var errPodDeletion = errors.New("deleting pod")
+
 // deleteByForce deletes pods of a machine that is off, and calls report for each. It has little time, because the Node was
 // read only before it, and a user may start the machine.
 func (c *Controller) deleteByForce(ctx context.Context, pods []*v1.Pod, report func(context.Context, *v1.Pod)) error {
@@ -177,7 +180,7 @@ func (c *Controller) deleteByForce(ctx context.Context, pods []*v1.Pod, report f
 		case err == nil:
 			report(ctx, pod)
 		case !apierrors.IsNotFound(err) && !apierrors.IsConflict(err):
-			errs = append(errs, fmt.Errorf("deleting pod %s: %w", move.PodName(pod), err))
+			errs = append(errs, fmt.Errorf("%w %s: %w", errPodDeletion, move.PodName(pod), err))
 		}
 	}
 	return errors.Join(errs...)

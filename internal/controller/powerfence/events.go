@@ -2,13 +2,13 @@ package powerfence
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/bits"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/klog/v2"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -116,8 +116,9 @@ func (c *Controller) reportFailure(node string, attempt int, err error) {
 		return
 	}
 
+	// Kubernetes stores a Node's events in the namespace default, whose users must not learn of other pods.
 	cause := err.Error()
-	if events.NamesOtherNamespace(cause, "") {
+	if errors.Is(err, errPodDeletion) {
 		cause = "the error names a pod, so only the log and kubectl ha-sidecar status show it"
 	}
 	message := fmt.Sprintf("A step of the power fence failed (attempt %d), retrying: %s", attempt, cause)

@@ -111,7 +111,7 @@ func (b *Budget) CheckBackoff(r Request) (findings move.Findings) {
 		h := b.before.Workloads[WorkloadOf(pod)]
 		if until := h.Last.Add(b.limits.Backoff.after(h.Moves)); b.seen.Now.Before(until) {
 			findings = append(findings, move.Finding{Reason: move.WorkloadBackoff, Until: until, Detail: fmt.Sprintf(
-				"pod %s or its predecessors were moved %d times, last at %s; the next move is not before %s", move.PodName(pod), h.Moves, text.Time(h.Last), text.Time(until))})
+				"pod %s or its predecessors were moved %d times, last at %s; the next move is not before %s", move.PodName(pod), h.Moves, text.Time(h.Last), text.Time(until))}.Naming(pod))
 		}
 	}
 	return findings

@@ -27,6 +27,8 @@ type Finding struct {
 	Until time.Time
 	// Pod is the one that the remedy restarts or deletes, as NAMESPACE/NAME, if other pods wait for it.
 	Pod string
+	// Names are the namespaces of the objects that Detail, Remedy, Note and Pod name. Set it with Naming.
+	Names Namespaces
 }
 
 // Effect is what the finding alone would do to the move.

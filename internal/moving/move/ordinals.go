@@ -154,5 +154,5 @@ func AwaitLowerOrdinal(namespace, lower string) Finding {
 	return Finding{
 		Reason: NoSuccessor, Remedy: "bring pod " + name + " back first",
 		Detail: "its StatefulSet creates no successor until pod " + name + " is Ready (podManagementPolicy: OrderedReady)",
-	}
+	}.NamingNamespace(namespace)
 }

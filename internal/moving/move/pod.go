@@ -36,11 +36,11 @@ func PodName(pod *v1.Pod) string { return pod.Namespace + "/" + pod.Name }
 func CheckOwner(pod *v1.Pod) Finding {
 	switch owner := metav1.GetControllerOfNoCopy(pod); {
 	case kube.IsMirror(pod), IsOwnedBy(pod, "Node"):
-		return Finding{Reason: Mirror, Detail: "pod " + PodName(pod) + " is static: its kubelet runs it from a file and a deletion does not stop it"}
+		return Finding{Reason: Mirror, Detail: "pod " + PodName(pod) + " is static: its kubelet runs it from a file and a deletion does not stop it"}.Naming(pod)
 	case owner != nil && owner.Kind == "DaemonSet":
-		return Finding{Reason: DaemonSet, Detail: "pod " + PodName(pod) + " belongs to a DaemonSet and would be recreated on the same node"}
+		return Finding{Reason: DaemonSet, Detail: "pod " + PodName(pod) + " belongs to a DaemonSet and would be recreated on the same node"}.Naming(pod)
 	case owner == nil && !Allows(pod, volume.AnnotationAllowOwnerless):
-		return Finding{Reason: Ownerless, Detail: "pod " + PodName(pod) + " has no controller to recreate it" + ignoredValue(pod, volume.AnnotationAllowOwnerless)}
+		return Finding{Reason: Ownerless, Detail: "pod " + PodName(pod) + " has no controller to recreate it" + ignoredValue(pod, volume.AnnotationAllowOwnerless)}.Naming(pod)
 	}
 	return Finding{}
 }

@@ -82,7 +82,7 @@ var withoutDeletion = strings.NewReplacer(
 
 // withoutDrain rewords a remedy for the node of a pod whose eviction would start a second writer.
 func withoutDrain(pod string) *strings.Replacer {
-	warning := ", but do not drain it, which would start a second writer beside pod " + pod
+	warning := ", but do not drain it, which would start a second writer beside " + pod
 	return strings.NewReplacer("drain and reboot the node", "reboot the node"+warning, "drain the node", "repair the node"+warning)
 }
 

@@ -47,7 +47,7 @@ func (r Reader) CheckScope(pod, owner *v1.Pod) Finding {
 	}
 
 	if objection, stated := checkScopes(subject, scopes...); stated {
-		return objection
+		return objection.Naming(pod)
 	}
 
 	if owner != nil {
@@ -56,9 +56,9 @@ func (r Reader) CheckScope(pod, owner *v1.Pod) Finding {
 
 	// Without its Namespace it is not known whether the pod has opted out.
 	if r.Namespace(pod.Namespace) == nil {
-		return Finding{Reason: ObjectMissing, Detail: "there is no Namespace " + pod.Namespace + ", which may opt out", Remedy: "if this lasts, check that ha-sidecar may watch namespaces"}
+		return Finding{Reason: ObjectMissing, Detail: "there is no Namespace " + pod.Namespace + ", which may opt out", Remedy: "if this lasts, check that ha-sidecar may watch namespaces"}.Naming(pod)
 	}
-	return r.checkDefaultScope(subject, pod.Namespace)
+	return r.checkDefaultScope(subject, pod.Namespace).Naming(pod)
 }
 
 // CheckVolumeScope is CheckScope for a volume that has a claimRef, and no pod.
@@ -67,7 +67,7 @@ func (r Reader) CheckVolumeScope(pv *v1.PersistentVolume) Finding {
 	ref := pv.Spec.ClaimRef
 	if claim := r.Claim(types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name}); claim != nil {
 		if objection, stated := checkScopes(subject, scopeOf("claim "+ref.Namespace+"/"+ref.Name, claim)); stated {
-			return objection
+			return objection.NamingNamespace(ref.Namespace)
 		}
 	}
 
@@ -91,7 +91,7 @@ func (r Reader) checkDefaultScope(subject, namespace string) Finding {
 // CheckOwnScope objects to a pod that has itself opted out. It ignores the namespace and the claims.
 func CheckOwnScope(pod *v1.Pod) Finding {
 	objection, _ := checkScopes("pod "+PodName(pod), scopeOf("the pod", pod))
-	return objection
+	return objection.Naming(pod)
 }
 
 // CheckScopeToReplace is CheckScope for a pod without data. Replacing it only helps other pods, so an opt-out of its
@@ -101,7 +101,7 @@ func CheckScopeToReplace(pod *v1.Pod, namespace *v1.Namespace, optIn bool) Findi
 	if !stated && optIn {
 		return Finding{Reason: NotOptedIn}
 	}
-	return objection
+	return objection.Naming(pod)
 }
 
 // scope is the value of volume.ScopeKey on an object, which it names for people.

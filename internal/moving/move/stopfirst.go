@@ -2,6 +2,7 @@ package move
 
 import (
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
@@ -45,12 +46,12 @@ func IsReplica(pod *v1.Pod) bool {
 	return IsOwnedBy(pod, "ReplicaSet") || IsOwnedBy(pod, "ReplicationController")
 }
 
-// FindUndrainable names the first of a node's pods that a drain would replace while it may still write, or returns "".
-func (r Reader) FindUndrainable(pods []*v1.Pod) (name string) {
+// FindUndrainable returns the first of a node's pods that a drain would replace while it may still write, or zero.
+func (r Reader) FindUndrainable(pods []*v1.Pod) (first types.NamespacedName) {
 	for _, pod := range pods {
-		if r.WritesUntilStopped(pod) && (name == "" || PodName(pod) < name) {
-			name = PodName(pod)
+		if r.WritesUntilStopped(pod) && (first.Name == "" || PodName(pod) < first.String()) {
+			first = types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}
 		}
 	}
-	return name
+	return first
 }

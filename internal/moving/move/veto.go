@@ -79,7 +79,7 @@ func (r Reader) vetoForOptOut(pod, owner *v1.Pod) Veto {
 	if optOut.Reason == "" {
 		return Veto{}
 	}
-	return Veto{Finding: Finding{Reason: NeighbourOptedOut, Detail: optOut.Detail}}
+	return Veto{Finding: Finding{Reason: NeighbourOptedOut, Detail: optOut.Detail, Names: optOut.Names}}
 }
 
 func (r Reader) vetoForSharedDisk(pod *v1.Pod, mountOf MountLookup) Veto {
@@ -92,7 +92,7 @@ func (r Reader) vetoForSharedDisk(pod *v1.Pod, mountOf MountLookup) Veto {
 
 		if r.DiskRiskOf(pod, claim, mount) == Scatters {
 			return Veto{
-				Finding:    Finding{Reason: SharedDisk, Detail: Scatters.Describe(pod, pv)},
+				Finding:    Finding{Reason: SharedDisk, Detail: Scatters.Describe(pod, pv)}.Naming(pod),
 				Precaution: "scale the workloads that use PersistentVolume " + pv.Name + " to zero",
 			}
 		}
@@ -137,9 +137,9 @@ func (r Reader) checkTerminating(pod *v1.Pod, claim *v1.PersistentVolumeClaim) F
 	case pod.DeletionTimestamp != nil:
 		return Finding{}
 	case claim.DeletionTimestamp != nil:
-		return Finding{Reason: VolumeTerminating, Detail: fmt.Sprintf("claim %s/%s is being deleted, and would go with pod %s", claim.Namespace, claim.Name, PodName(pod))}
+		return Finding{Reason: VolumeTerminating, Detail: fmt.Sprintf("claim %s/%s is being deleted, and would go with pod %s", claim.Namespace, claim.Name, PodName(pod))}.Naming(pod)
 	case attaches && pv.DeletionTimestamp != nil:
-		return Finding{Reason: VolumeTerminating, Detail: fmt.Sprintf("PersistentVolume %s of pod %s is being deleted, so no attacher would attach it again", pv.Name, PodName(pod))}
+		return Finding{Reason: VolumeTerminating, Detail: fmt.Sprintf("PersistentVolume %s of pod %s is being deleted, so no attacher would attach it again", pv.Name, PodName(pod))}.Naming(pod)
 	}
 	return Finding{}
 }

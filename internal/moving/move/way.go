@@ -67,6 +67,8 @@ func (n Node) CanFence() bool {
 // Pod is what the rule needs to know about a pod. Each string explains one risk to the user, and is empty if the pod
 // does not have that risk.
 type Pod struct {
+	// Names are the namespaces of the pods that these strings name.
+	Names Namespaces
 	// Objection holds against every way: the pod has opted out, or no controller recreates it elsewhere.
 	Objection Finding
 	// Loss describes what the pod's deletion would destroy, although it works again if the failure ends.
@@ -83,8 +85,8 @@ type Pod struct {
 	Scatters string
 	// Unfenced describes what the pod can write that the fence does not cover.
 	Unfenced string
-	// CutsOff is the veto of another pod that the fence would hit.
-	CutsOff Finding
+	// NeighbourVeto is the veto of another pod that the fence would hit.
+	NeighbourVeto Finding
 	// LosesWrites describes acknowledged writes, of any pod of the node, that the fence would lose.
 	LosesWrites string
 }
@@ -98,18 +100,18 @@ func Choose(node Node, pod Pod) (Way, Finding) {
 		return Stay, pod.Objection
 	case pod.Scatters != "":
 		// Even if the machine is off, the successors could mount the disk on two nodes, which ruins it.
-		return Stay, Finding{Reason: SharedDisk, Detail: pod.Scatters}
+		return Stay, Finding{Reason: SharedDisk, Detail: pod.Scatters, Names: pod.Names}
 
 	case node.Off:
 		return MachineOff, Finding{}
 	case pod.Loss != "":
-		return Stay, Finding{Reason: LeftToKubernetes, Detail: pod.Loss}
+		return Stay, Finding{Reason: LeftToKubernetes, Detail: pod.Loss, Names: pod.Names}
 
 	case asked && pod.Unordered != "":
 		// In this case and the next, nothing would make the successor wait until the old node has unmounted the volume.
-		return Stay, Finding{Reason: UnorderedMounts, Detail: pod.Unordered}
+		return Stay, Finding{Reason: UnorderedMounts, Detail: pod.Unordered, Names: pod.Names}
 	case asked && pod.Overlaps != "":
-		return Stay, Finding{Reason: SharedDisk, Detail: pod.Overlaps}
+		return Stay, Finding{Reason: SharedDisk, Detail: pod.Overlaps, Names: pod.Names}
 	case asked:
 		return Ask, Finding{}
 
@@ -122,9 +124,9 @@ func Choose(node Node, pod Pod) (Way, Finding) {
 		return Stay, Finding{Reason: NoFence}
 	case pod.Unfenced != "" && node.Fence != volume.ScopeMachine:
 		// A storage fence leaves the pod running, and it could still write to its other volumes.
-		return Stay, Finding{Reason: UnsafeVolume, Detail: pod.Unfenced}
-	case pod.CutsOff.Reason != "":
-		return Stay, pod.CutsOff
+		return Stay, Finding{Reason: UnsafeVolume, Detail: pod.Unfenced, Names: pod.Names}
+	case pod.NeighbourVeto.Reason != "":
+		return Stay, pod.NeighbourVeto
 	case pod.LosesWrites != "":
 		return Stay, Finding{Reason: FenceLosesWrites, Detail: pod.LosesWrites}
 	default:

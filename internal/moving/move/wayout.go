@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -34,8 +35,12 @@ type Subject struct {
 	Loss string
 	// Veto describes the first veto of the node's pods, and Precaution is that of the veto. Both may be empty.
 	Veto, Precaution string
-	// Undrainable names a pod of the node whose eviction would start a second writer, or is "".
-	Undrainable string
+	// VetoNames are the namespaces that Veto names.
+	VetoNames Namespaces
+	// Undrainable is a pod of the node whose eviction would start a second writer, or is zero.
+	Undrainable types.NamespacedName
+	// HidesUndrainable is true if the reader may not learn that pod's name.
+	HidesUndrainable bool
 	// Sidecar is true if ha-sidecar runs beside a driver.
 	Sidecar bool
 }
@@ -44,9 +49,17 @@ type Subject struct {
 func (s Subject) WithVetoes(vetoes []Veto) Subject {
 	if len(vetoes) > 0 && s.Precaution == "" {
 		s.Veto = vetoes[0].Detail
+		s.VetoNames = vetoes[0].Names
 		s.Precaution = vetoes[0].Precaution
 	}
 	return s
+}
+
+func (s Subject) describeUndrainable() string {
+	if s.HidesUndrainable {
+		return "a pod of another namespace"
+	}
+	return "pod " + s.Undrainable.String()
 }
 
 // Reword returns a remedy with the settings that this kind of installation has.
@@ -147,8 +160,8 @@ func (f Finding) RemedyFor(s Subject) string {
 	if f.StopsFirst {
 		remedy = withoutDeletion.Replace(remedy)
 	}
-	if s.Undrainable != "" {
-		remedy = withoutDrain(s.Undrainable).Replace(remedy)
+	if s.Undrainable.Name != "" {
+		remedy = withoutDrain(s.describeUndrainable()).Replace(remedy)
 	}
 	if f.Pod != "" {
 		remedy = strings.Replace(remedy, "delete the pod", "delete pod "+f.Pod, 1)

@@ -176,7 +176,7 @@ func (m *member) countAffinity(t domainCounts, pod *v1.Pod, node *v1.Node, n int
 func (m *member) filterAntiAffinity(s *nodeState) string {
 	c := m.g.c
 	if _, ok := s.node.Labels[v1.LabelHostname]; ok {
-		by := firstName(s.pods, func(other *podInfo) bool {
+		by := m.g.nameFirst(s.pods, func(other *podInfo) bool {
 			return m.g.c.rejects(m.podInfo, other.pod, true) || c.rejects(other, m.pod, true)
 		})
 		if by != "" {

@@ -142,7 +142,12 @@ type Group struct {
 	// isMember has the UIDs of the members. An earlier move of such a pod does not count.
 	isMember map[types.UID]bool
 	moves    *Moves
+	// named has the namespace of each pod that Misfit has named as an obstacle.
+	named []string
 }
+
+// NamedNamespaces returns the namespaces of the other pods that the results of Misfit have named so far.
+func (g *Group) NamedNamespaces() []string { return g.named }
 
 // hasLeft reports whether a pod no longer counts on its current node.
 func (g *Group) hasLeft(pod *v1.Pod) bool { return g.isMember[pod.UID] || g.moves.left[pod.UID] }
@@ -288,14 +293,18 @@ func (g *Group) eachPod(namespaces map[string]bool, yield func(*v1.Pod, *v1.Node
 
 func podName(pod *v1.Pod) string { return pod.Namespace + "/" + pod.Name }
 
-// firstName returns the lowest name among the matching pods, so that messages do not depend on cache
-// order.
-func firstName(infos []*podInfo, match func(*podInfo) bool) string {
-	found := ""
+// nameFirst returns the lowest name among the matching pods, so that messages do not depend on cache order. It notes
+// that pod's namespace for NamedNamespaces.
+func (g *Group) nameFirst(infos []*podInfo, match func(*podInfo) bool) string {
+	var found, namespace string
 	for _, info := range infos {
 		if match(info) && sortsFirst(podName(info.pod), found) {
-			found = podName(info.pod)
+			found, namespace = podName(info.pod), info.pod.Namespace
 		}
+	}
+
+	if found != "" {
+		g.named = append(g.named, namespace)
 	}
 	return found
 }

@@ -218,7 +218,7 @@ func hostPorts(pod *v1.Pod) []v1.ContainerPort {
 
 func (m *member) filterPorts(s *nodeState) string {
 	for _, port := range m.ports {
-		by := firstName(s.pods, func(other *podInfo) bool {
+		by := m.g.nameFirst(s.pods, func(other *podInfo) bool {
 			return slices.ContainsFunc(other.ports, func(taken v1.ContainerPort) bool { return collide(port, taken) })
 		})
 		if by != "" {

@@ -169,7 +169,7 @@ func (m *member) filterVolumeConflicts(s *nodeState) string {
 
 	for i := range m.pod.Spec.Volumes {
 		vol := &m.pod.Spec.Volumes[i]
-		by := firstName(s.pods, func(other *podInfo) bool {
+		by := m.g.nameFirst(s.pods, func(other *podInfo) bool {
 			return slices.ContainsFunc(other.pod.Spec.Volumes, func(theirs v1.Volume) bool { return sameDisk(vol, &theirs) })
 		})
 		if by != "" {
@@ -198,7 +198,7 @@ func (m *member) user(s *nodeState, name string) string {
 			all = append(all, &podInfo{pod: pod})
 		}
 	})
-	return firstName(all, uses)
+	return m.g.nameFirst(all, uses)
 }
 
 // sameDisk reports whether two volumes use one disk in modes that conflict.

@@ -53,7 +53,10 @@ func Decide(s plan.Snapshot, now time.Time) Decision { return DecisionOf(plan.Ma
 
 // Decide decides and keeps the memory for the next time.
 func (w *World) Decide() Decision {
-	d := Decide(w.Snapshot(), w.Now)
+	p := plan.Make(w.Snapshot(), w.Now)
+	w.mustNameNothingToStrangers(p)
+
+	d := DecisionOf(p)
 	w.Memory = d.Memory
 	return d
 }
