@@ -29,8 +29,8 @@ type live struct {
 	// node is nil if the Node does not exist.
 	node *v1.Node
 	hold hold.Hold
-	// heartbeat is FailureConfirmed if the node is down, though its Ready condition may not show it yet.
-	heartbeat nodestate.Heartbeat
+	// failed is true if the node is down, though its Ready condition may not show it yet.
+	failed bool
 	// renewed is true if the node had failed, and has renewed its Lease since.
 	renewed bool
 	// pods has all pods of the node. They are read only if the node has operations.
@@ -46,7 +46,7 @@ type live struct {
 
 // responds reports whether the node exists, has a kubelet that reports, and has not failed.
 func (l *live) responds() bool {
-	return nodestate.Of(l.node, l.heartbeat, nodestate.Trust{}).Responds()
+	return nodestate.Of(l.node, nodestate.Signs{Failed: l.failed}, nodestate.Trust{}).Responds()
 }
 
 // isBack reports whether a node that had failed responds again, or is about to.
@@ -168,7 +168,7 @@ func (hac *HAController) readNode(ctx context.Context, node string, vaNames sets
 		g.Go(func() error {
 			failed, err := hac.nodeFailed(ctx, node)
 			if failed {
-				l.heartbeat = nodestate.FailureConfirmed
+				l.failed = true
 			}
 			return err
 		})

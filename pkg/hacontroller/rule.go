@@ -112,12 +112,12 @@ func (hac *HAController) isKeptOff(t volume.Target, l *live) bool {
 // machine that responds is none.
 func (hac *HAController) whyOff(op *operation, l *live) string {
 	if l.node == nil && hac.isDestroyed != nil && hac.isDestroyed(op.node) {
-		return nodestate.OfDestroyed(l.heartbeat).Off
+		return nodestate.ReportedWith(nil, nodestate.Signs{Destroyed: true}).Off
 	}
 
 	// A user may delete the Node of a machine that runs, and its pods go on writing.
 	trust := nodestate.Trust{Shutdown: hac.trustShutdown, Deletion: hac.trustDeletion && !op.progress.nodeResponded}
-	state := nodestate.Of(l.node, l.heartbeat, trust)
+	state := nodestate.Of(l.node, nodestate.Signs{Failed: l.failed}, trust)
 	if state.Halted && hac.hasOnlyPlatformDisks(op, l) {
 		state = state.ForPlatformDisks()
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/order"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
@@ -257,6 +258,7 @@ type controllers struct {
 
 	attacher    *attach.Controller
 	monitor     *health.Monitor
+	leases      *nodestate.Leases
 	features    *feature.Supervisor
 	decider     *failover.Controller
 	provisioner *provisioning

@@ -62,7 +62,7 @@ func buildDetachByAttacher(d deps, c *controllers, f *fence) error {
 
 	elections := d.others.Informer()
 	resumption, err := detachfence.NewThaw(detachfence.ThawConfig{
-		Informers: d.shared, Elections: elections, Heartbeats: nodestate.NewLeaseCache(d.leases.GetIndexer()), Overdue: c.monitor.Overdue,
+		Informers: d.shared, Elections: elections, Heartbeats: nodestate.NewLeaseCache(d.leases.GetIndexer()), Overdue: c.leases.Overdue,
 		Finder: attachers.Finder{Elections: elections.GetStore(), HasStorageRights: d.others.HasStorageRights, Drivers: d.drivers, Clock: clock.RealClock{}},
 		Trust:  nodestate.Trust{Shutdown: d.opts.Failover.Policy.TrustShutdown},
 	})

@@ -147,7 +147,7 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 	}
 
 	cfg := failover.Config{
-		Policy: policy, Fences: fences, Health: c.monitor, Informers: d.shared,
+		Policy: policy, Fences: fences, Health: c.monitor, Leases: c.leases, Informers: d.shared,
 		OnPlan: c.notePlan, Failing: failing, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	}
 	if d.driver == nil {
@@ -212,10 +212,10 @@ func buildMover(d deps, c *controllers, policy plan.Policy, failing <-chan strin
 		hacontroller.WithRecovery(func(h volume.Handle, node string) bool {
 			return c.monitor.Recovered(h, node) || decider.Cleared(h, node)
 		}),
-		hacontroller.WithNodeFailed(c.monitor.NodeFailedEarly),
-		hacontroller.WithNodeRenewed(c.monitor.NodeRenewed),
+		hacontroller.WithNodeFailed(c.leases.ReadFailedEarly),
+		hacontroller.WithNodeRenewed(c.leases.ReadRenewed),
 		hacontroller.WithSilentNodes(c.silentNodes),
-		hacontroller.WithAPIAvailability(c.monitor.APIAvailableFor),
+		hacontroller.WithAPIAvailability(c.leases.APIAvailableFor),
 		hacontroller.WithVerdicts(c.monitor.Verdicts),
 		hacontroller.WithNodeClean(c.monitor.Clean),
 		hacontroller.WithRegistry(d.registry),
@@ -283,8 +283,8 @@ func showFailover(c *controllers, r *http.Request) (any, error) {
 
 // silentNodes returns the nodes that answer nothing, and whose Lease is overdue.
 func (c *controllers) silentNodes() []string {
-	evidence := c.monitor.Evidence()
-	return slices.DeleteFunc(slices.Clone(c.monitor.Overdue()), func(node string) bool { return !evidence.IsSilent(node) })
+	evidence := c.leases.Evidence()
+	return slices.DeleteFunc(slices.Clone(c.leases.Overdue()), func(node string) bool { return !evidence.IsSilent(node) })
 }
 
 // holds returns why each hold on a node lasts.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/health"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -56,13 +57,19 @@ func (o *Options) validateHealth(errs *flagErrors) {
 
 func buildHealth(_ context.Context, d deps, c *controllers) ([]task, error) {
 	h := d.opts.Health
+	probesPorts := !d.opts.failoverIsOff()
+	c.leases = nodestate.NewLeases(nodestate.Config{
+		Client: d.clients.Work, Cache: nodestate.NewLeaseCache(d.leases.GetIndexer()), Nodes: d.shared.Core().V1().Nodes().Lister(), Clock: clock.RealClock{},
+		Grace: h.LeaseGrace, Silence: d.opts.Failover.silence(), ReconnectTimeout: d.opts.Failover.ReconnectTimeout,
+		ProbePorts: probesPorts, RequireSilence: probesPorts && d.drivers.IsCluster(),
+	})
+
 	cfg := health.Config{
 		DriverName: d.drivers.Name(), Drivers: d.drivers,
-		Client: d.clients.Work, Informers: d.shared, LeaseInformer: d.leases,
+		Client: d.clients.Work, Informers: d.shared, LeaseInformer: d.leases, Leases: c.leases,
 		Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 		Interval: h.Interval, Confirmations: h.Confirmations, ConfirmAfter: h.ConfirmAfter,
-		SuspectFor: h.SuspectFor, LegacyAbnormal: health.LegacyAbnormal(h.LegacyAbnormal), LeaseGrace: h.LeaseGrace,
-		Silence: d.opts.Failover.silence(), ProbePorts: !d.opts.failoverIsOff(), ReconnectTimeout: d.opts.Failover.ReconnectTimeout,
+		SuspectFor: h.SuspectFor, LegacyAbnormal: health.LegacyAbnormal(h.LegacyAbnormal),
 	}
 
 	if d.driver != nil {
@@ -115,7 +122,7 @@ func (d deps) checkProbe(c *controllers) []status.Problem {
 	}
 
 	f := d.opts.Failover
-	filtered := c.monitor.Evidence().Filtered
+	filtered := c.leases.Evidence().Filtered
 	mayFence := d.opts.Cluster.Enabled || f.Fence != noFence.name
 	var consequence string
 	switch {

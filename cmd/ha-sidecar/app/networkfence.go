@@ -134,7 +134,7 @@ func buildNetworkFence(d deps, c *controllers, f *fence, cluster *networkfence.C
 		DriverName: d.drivers.Name(), Driver: d.driver, Cluster: cluster, Client: d.clients.Work, Informers: d.shared,
 		Recorder: d.recorder, IsLeader: d.leader.IsLeader, HoldOff: d.opts.attachHoldOff(),
 		Namespace: d.namespace, Dynamic: d.clients.Dynamic, Addresses: addresses,
-		NodeFailed:  c.monitor.NodeFailedEarly,
+		NodeFailed:  c.leases.ReadFailedEarly,
 		LostStorage: func(node string) bool { return c.decider.Plan().Nodes[node].LostStorage },
 	}
 

@@ -115,7 +115,7 @@ func NewOptions() *Options {
 		Attacher: AttacherOptions{ReconcileSync: time.Minute, Resync: 10 * time.Minute},
 		Health: HealthOptions{
 			Interval: 30 * time.Second, Confirmations: 3, ConfirmAfter: 10 * time.Second,
-			SuspectFor: 10 * time.Minute, LegacyAbnormal: string(health.LegacyReport), LeaseGrace: 20 * time.Second,
+			SuspectFor: 10 * time.Minute, LegacyAbnormal: string(health.LegacyReport), LeaseGrace: nodestate.DefaultGrace,
 		},
 		Failover: FailoverOptions{
 			Mode: string(policy.Mode), Fence: noFence.name, MaxFailingNodes: policy.MaxFailingNodes.String(), Policy: policy,

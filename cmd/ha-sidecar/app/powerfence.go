@@ -45,8 +45,8 @@ func (o *Options) validatePower(errs *flagErrors) {
 func buildPowerFence(d deps, c *controllers, f *fence) error {
 	controller, err := powerfence.New(powerfence.Config{
 		File: d.opts.Cluster.PowerConfig, MaxFailingNodes: d.opts.policy(d.drivers).MaxFailingNodes, Namespace: d.namespace, NodeName: os.Getenv(envNodeName),
-		Planner: planner{c}, Heartbeats: c.monitor, IsLeader: d.leader.IsLeader,
-		MaxSilentNodes: d.opts.policy(d.drivers).MaxSilentNodes, Evidence: c.monitor, NoteDestroyed: c.monitor.NoteDestroyed,
+		Planner: planner{c}, Heartbeats: c.leases, IsLeader: d.leader.IsLeader,
+		MaxSilentNodes: d.opts.policy(d.drivers).MaxSilentNodes, Evidence: c.leases, NoteDestroyed: c.monitor.NoteDestroyed,
 		ReconnectTimeout: d.opts.Failover.ReconnectTimeout,
 		Client:           d.clients.Work, Informers: d.shared, LeaseInformer: d.leases, Recorder: d.recorder, Subject: d.clusterReference(), Registry: d.registry,
 	})

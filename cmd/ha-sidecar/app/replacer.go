@@ -18,7 +18,7 @@ func buildReplacer(d deps, c *controllers) ([]task, error) {
 
 	checker := d.dependencyChecker(c)
 	r, err := replacer.New(replacer.Config{
-		Plan: c.decider.Plan, StillFailed: c.monitor.NodeStillFailed, IsLeader: func() bool { return d.leader.IsLeader() },
+		Plan: c.decider.Plan, StillFailed: c.leases.ReadStillFailed, IsLeader: func() bool { return d.leader.IsLeader() },
 		Needs: checker.Needs, ControllerPlugins: checker.ControllerPlugins, CutOffNodes: c.cutOffNodes,
 		OptInOnly: d.opts.Failover.Policy.Scope == plan.ScopeOptIn,
 		Client:    d.clients.Work, Informers: d.shared, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},

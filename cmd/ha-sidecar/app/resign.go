@@ -21,7 +21,7 @@ func resignTask(d deps, c *controllers) task {
 			case <-time.After(resignCheckInterval):
 			}
 
-			if node, outlived := checker.StandbyOutlives(c.monitor.Overdue()); outlived {
+			if node, outlived := checker.StandbyOutlives(c.leases.Overdue()); outlived {
 				return fmt.Errorf("node %s of this pod no longer renews its Lease; exiting, so that a standby leads", node)
 			}
 		}

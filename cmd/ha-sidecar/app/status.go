@@ -31,7 +31,7 @@ import (
 // buildSurvey creates the leader's side of ha-sidecar status. Without an endpoint, only the history of moves is kept.
 func buildSurvey(d deps, c *controllers) ([]task, error) {
 	outages, err := outage.New(outage.Config{
-		Drivers: d.drivers, Health: c.monitor, Failover: c.decider, Operations: c.operations, FenceWaits: c.fenceWaits, StopErasesDisks: c.stopErasesDisks,
+		Drivers: d.drivers, Health: c.monitor, Leases: c.leases, Failover: c.decider, Operations: c.operations, FenceWaits: c.fenceWaits, StopErasesDisks: c.stopErasesDisks,
 		OptIn: d.opts.Failover.Policy.Scope == plan.ScopeOptIn, OverridesBudgets: d.opts.Failover.OverridePDB,
 		MayWrite: func() bool { return c.mover != nil && d.opts.enforces() && d.leader.IsLeader() },
 		Client:   d.clients.Work, Informers: d.shared, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},

@@ -14,7 +14,7 @@ import (
 // buildTolerations creates the controller that keeps Kubernetes from starting a second writer.
 func buildTolerations(d deps, c *controllers) (task, error) {
 	controller, err := toleration.New(toleration.Config{
-		Drivers: d.drivers, Enforces: d.opts.enforces(), Evidence: c.monitor.Evidence,
+		Drivers: d.drivers, Enforces: d.opts.enforces(), Evidence: c.leases.Evidence,
 		Client: d.clients.Work, Informers: d.shared, Recorder: d.recorder,
 	})
 	if err != nil {

@@ -18,20 +18,25 @@ import (
 type Health interface {
 	// VerdictsAndFailedNodes returns both as of one moment. The caller may keep the verdicts. The names are sorted and read-only.
 	VerdictsAndFailedNodes() ([]volume.Verdict, []string)
+	// Unmonitored returns why the volumes of a node are not checked, or "".
+	Unmonitored(node string) string
+	// Changed signals that a verdict, or one of the answers of Leases, has changed.
+	Changed() <-chan struct{}
+}
+
+// Leases knows the nodes that may have failed. nodestate.Leases implements it.
+type Leases interface {
 	// Overdue returns the nodes that no longer renew their Leases.
 	Overdue() []string
 	// Evidence says which nodes are silent, and which read off.
 	Evidence() volume.NodeEvidence
-	// Unmonitored returns why the volumes of a node are not checked, or "".
-	Unmonitored(node string) string
-	// Changed signals that one of the first three has changed.
-	Changed() <-chan struct{}
 }
 
 // Config configures a Controller.
 type Config struct {
 	plan.Policy
 	Health Health
+	Leases Leases
 	// Fences returns the value of Snapshot.Fences, with the obstacles on some nodes.
 	Fences func(nodes []string) []volume.FenceOffer
 	// Subject gets the events about the controller itself. Nil: the CSIDriver.
@@ -55,7 +60,7 @@ type Config struct {
 
 func (c *Config) validate() error {
 	errs := []error{c.Validate()}
-	if c.Health == nil {
+	if c.Health == nil || c.Leases == nil {
 		errs = append(errs, errors.New("no source of verdicts: the health controller must run in this process (--controllers)"))
 	}
 	if c.Fences == nil {

@@ -133,7 +133,7 @@ func run(t *testing.T, w *plantest.World, test func(t *testing.T, r *rig)) {
 		policy.HoldOff = 0
 		var err error
 		r.c, err = New(Config{
-			Policy: policy, Health: r.health, Informers: factory, Failing: r.failing,
+			Policy: policy, Health: r.health, Leases: r.health, Informers: factory, Failing: r.failing,
 			Recorder: r.events, Registry: r.registry, Fences: w.Offers, Subject: w.Subject,
 		})
 		if err != nil {
@@ -540,7 +540,7 @@ func TestNotRunning(t *testing.T) {
 	factory := fakeapi.NewInformers(fakeapi.New(w.Objects()...))
 	h := &health{changed: make(chan struct{}, 1)}
 	h.set(fails("data", "n1"))
-	c, err := New(Config{Policy: w.Policy, Health: h, Fences: w.Offers, Informers: factory, Failing: make(chan string)})
+	c, err := New(Config{Policy: w.Policy, Health: h, Leases: h, Fences: w.Offers, Informers: factory, Failing: make(chan string)})
 	if err != nil {
 		t.Fatal(err)
 	}

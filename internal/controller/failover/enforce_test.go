@@ -118,7 +118,7 @@ func startEnforcing(t *testing.T, in plantest.Incident) *enforcement {
 		policy.Drivers = volume.ClusterDrivers(nil, func(driver string) bool { return in.Sidecars[driver] })
 	}
 	var err error
-	if e.c, err = New(Config{Policy: policy, Health: e.health, Informers: factory, Failing: failing, Fences: in.Offers}); err != nil {
+	if e.c, err = New(Config{Policy: policy, Health: e.health, Leases: e.health, Informers: factory, Failing: failing, Fences: in.Offers}); err != nil {
 		t.Fatal(err)
 	}
 	options := []hacontroller.Option{

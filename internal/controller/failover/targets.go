@@ -80,7 +80,7 @@ func (c *Controller) NodesWithOrder(order plan.MachineOrder) []string {
 
 	// A Lease that has expired since the plan may be part of a mass failure, so no machine is switched before the next plan.
 	switches := order != plan.ReadMachine && len(nodes) > 0
-	if switches && !sets.New(p.Overdue...).HasAll(c.cfg.Health.Overdue()...) {
+	if switches && !sets.New(p.Overdue...).HasAll(c.cfg.Leases.Overdue()...) {
 		return nil
 	}
 	return nodes

@@ -14,6 +14,7 @@ import (
 	"k8s.io/component-base/metrics"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -50,7 +51,6 @@ const (
 	DefaultConfirmAfter  = 10 * time.Second
 	DefaultSuspectFor    = 10 * time.Minute
 	DefaultSuspectMax    = time.Hour
-	DefaultLeaseGrace    = 20 * time.Second
 )
 
 // Config is what a Monitor needs. A zero duration, count or LegacyAbnormal means
@@ -67,6 +67,8 @@ type Config struct {
 	Informers informers.SharedInformerFactory
 	// LeaseInformer watches the Leases in kube-node-lease.
 	LeaseInformer cache.SharedIndexInformer
+	// Leases follows the nodes. The Monitor feeds it from LeaseInformer, and runs its probes.
+	Leases *nodestate.Leases
 	// Recorder is optional.
 	Recorder record.EventRecorder
 	// Registry is optional.
@@ -92,18 +94,6 @@ type Config struct {
 	SuspectMax time.Duration
 	// LegacyAbnormal defaults to LegacyReport.
 	LegacyAbnormal LegacyAbnormal
-	// LeaseGrace is how long after a renewal was observed a node's Lease counts
-	// as fresh.
-	LeaseGrace time.Duration
-	// Silence is how long a node must be out of reach before it fails, whether or not its Ready condition is Unknown by
-	// then. With zero, that condition decides.
-	Silence time.Duration
-	// ProbePorts connects to the kubelet's port of a node that is overdue, to learn whether its machine still runs (ADR 49).
-	// With it, a node that answers does not fail while it is Ready.
-	ProbePorts bool
-	// ReconnectTimeout is how long a node whose machine still runs is given to reconnect after Ready has become Unknown. A
-	// port that answers or refuses shows that. It has no effect without ProbePorts. Zero means no such wait.
-	ReconnectTimeout time.Duration
 	// DisableClaimStatus turns off writing PersistentVolumeClaim.status.healthStatus. Otherwise the first
 	// write detects whether the API server has the field.
 	DisableClaimStatus bool
@@ -122,7 +112,6 @@ func (c *Config) complete() error {
 	c.ConfirmAfter = cmp.Or(c.ConfirmAfter, DefaultConfirmAfter)
 	c.SuspectFor = cmp.Or(c.SuspectFor, DefaultSuspectFor)
 	c.SuspectMax = cmp.Or(c.SuspectMax, max(DefaultSuspectMax, c.SuspectFor))
-	c.LeaseGrace = cmp.Or(c.LeaseGrace, DefaultLeaseGrace)
 	c.LegacyAbnormal = cmp.Or(c.LegacyAbnormal, LegacyReport)
 
 	var errs []error
@@ -137,11 +126,10 @@ func (c *Config) complete() error {
 	require(c.Client != nil, "Client is missing")
 	require(c.Informers != nil, "Informers is missing")
 	require(c.LeaseInformer != nil, "LeaseInformer is missing")
+	require(c.Leases != nil, "Leases is missing")
 	require(c.Interval > 0, "Interval is %v, must be positive", c.Interval)
 	require(c.ConfirmAfter > 0, "ConfirmAfter is %v, must be positive", c.ConfirmAfter)
 	require(c.SuspectFor > 0, "SuspectFor is %v, must be positive", c.SuspectFor)
-	require(c.LeaseGrace > 0, "LeaseGrace is %v, must be positive", c.LeaseGrace)
-	require(c.ReconnectTimeout >= 0, "ReconnectTimeout is %v, must not be negative", c.ReconnectTimeout)
 	require(c.Confirmations >= 1, "Confirmations is %d, must be at least 1", c.Confirmations)
 	require(c.SuspectMax >= c.SuspectFor, "SuspectMax %v is shorter than SuspectFor %v", c.SuspectMax, c.SuspectFor)
 	require(c.LegacyAbnormal == LegacyReport || c.LegacyAbnormal == LegacyFailover,

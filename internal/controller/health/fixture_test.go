@@ -24,7 +24,9 @@ import (
 	"k8s.io/component-base/metrics"
 	"k8s.io/klog/v2"
 	"k8s.io/klog/v2/ktesting"
+	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/podhealth"
@@ -94,6 +96,15 @@ type fixture struct {
 	renewals int
 }
 
+// withLeases follows the nodes with these timers.
+func withLeases(timers nodestate.Config) func(*Config) {
+	return func(c *Config) {
+		timers.Client, timers.Clock = c.Client, clock.RealClock{}
+		timers.Cache, timers.Nodes = nodestate.NewLeaseCache(c.LeaseInformer.GetIndexer()), c.Informers.Core().V1().Nodes().Lister()
+		c.Leases = nodestate.NewLeases(timers)
+	}
+}
+
 // run calls f while a Monitor runs on these objects.
 func run(t *testing.T, change func(*Config), objects []runtime.Object, f func(*fixture)) {
 	t.Helper()
@@ -110,6 +121,7 @@ func run(t *testing.T, change func(*Config), objects []runtime.Object, f func(*f
 			DriverName: driver, Sweeper: r.driver, Client: r.client, Informers: factory,
 			LeaseInformer: leaseInformer, Recorder: r.recorder, Registry: r.registry,
 		}
+		withLeases(nodestate.Config{Grace: nodestate.DefaultGrace})(&cfg)
 		if change != nil {
 			change(&cfg)
 		}

@@ -2,15 +2,12 @@ package health
 
 import (
 	"cmp"
-	"context"
 	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // leaseCheckInterval is how often the Leases of the nodes are checked.
@@ -71,74 +68,3 @@ func (m *Monitor) hasNewEvidence(name string) bool {
 	}
 	return m.leases.CanFail(name, state) != m.leases.Failed(name)
 }
-
-func (m *Monitor) triggerLeaseCheck() {
-	runner.Signal(m.newEvidence)
-}
-
-// Evidence returns what the probes of the kubelets' ports and the power devices have shown. Changed signals a change.
-func (m *Monitor) Evidence() volume.NodeEvidence { return m.leases.Evidence() }
-
-// APIAvailableFor returns how long the API server has been up without interruption. It is zero during an outage.
-func (m *Monitor) APIAvailableFor() time.Duration { return m.leases.APIAvailableFor() }
-
-// NoteReadsOff records whether a tested power device reads a machine as off. renewTime is that of the node's Lease
-// before the device was asked.
-func (m *Monitor) NoteReadsOff(node string, renewTime time.Time, off bool) {
-	m.leases.NoteReadsOff(node, renewTime, off)
-	m.triggerLeaseCheck()
-}
-
-// NoteDeviceChecked records that the node's power devices have been checked, and read after that.
-func (m *Monitor) NoteDeviceChecked(node string, renewTime time.Time) {
-	m.leases.NoteDeviceChecked(node, renewTime)
-	m.triggerLeaseCheck()
-}
-
-// FailedEarly reports whether a node has failed while its Ready condition does not show it.
-func (m *Monitor) FailedEarly(node string) bool { return m.leases.FailedEarly(node) }
-
-// NodeFailedEarly is FailedEarly, confirmed by the Lease on the API server.
-func (m *Monitor) NodeFailedEarly(ctx context.Context, node string) (bool, error) {
-	if !m.FailedEarly(node) {
-		return false, nil
-	}
-	return m.NodeFailed(ctx, node)
-}
-
-// Overdue returns the sorted names of the nodes that no longer renew their Leases, whether Kubernetes has
-// noticed or not. The slice is read-only.
-func (m *Monitor) Overdue() []string { return m.leases.Overdue() }
-
-// NodeFailed reports whether a node has failed by its Lease, which is read from the API
-// server. Its Ready condition may not show it yet.
-func (m *Monitor) NodeFailed(ctx context.Context, node string) (bool, error) {
-	return m.leases.ReadFailed(ctx, node)
-}
-
-// NodeRenewed reports whether a node has failed, and its Lease on the API server has been renewed since.
-func (m *Monitor) NodeRenewed(ctx context.Context, node string) (bool, error) {
-	return m.leases.ReadRenewed(ctx, node)
-}
-
-// NodeStillFailed is NodeFailed, and false after an outage of the API server until the node has had time
-// to renew its Lease.
-func (m *Monitor) NodeStillFailed(ctx context.Context, node string) (bool, error) {
-	return m.leases.ReadStillFailed(ctx, node)
-}
-
-// LastHeartbeat returns a node's last sign of life, or zero, and whether the next is overdue. It is for display only.
-func (m *Monitor) LastHeartbeat(node string) (at time.Time, overdue bool) {
-	return m.leases.LastHeartbeat(node)
-}
-
-// RenewTime returns the time in a node's Lease, which is by that node's clock. It is zero if there is none.
-func (m *Monitor) RenewTime(node string) time.Time {
-	return nodestate.NewLeaseCache(m.cfg.LeaseInformer.GetIndexer()).RenewTime(node)
-}
-
-// Undecided returns the nodes of which LastHeartbeat cannot know yet whether their heartbeat is overdue.
-func (m *Monitor) Undecided() []string { return m.leases.Undecided() }
-
-// NotRenewing returns the nodes for which LastHeartbeat may report an overdue heartbeat.
-func (m *Monitor) NotRenewing() []string { return m.leases.NotRenewing() }

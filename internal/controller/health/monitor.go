@@ -82,9 +82,6 @@ type Monitor struct {
 	// silent has the nodes whose monitors have not written a report lately.
 	silent atomic.Pointer[sets.Set[string]]
 
-	// newEvidence triggers checkLeases.
-	newEvidence chan struct{}
-
 	changed chan struct{}
 	current atomic.Pointer[snapshot] // nil until Run has read the caches
 }
@@ -119,11 +116,7 @@ func New(cfg Config) (*Monitor, error) {
 			suspectFor:    cfg.SuspectFor,
 			suspectMax:    cfg.SuspectMax,
 		}),
-		leases: nodestate.NewLeases(nodestate.Config{
-			Client: cfg.Client, Cache: nodestate.NewLeaseCache(cfg.LeaseInformer.GetIndexer()), Clock: cfg.Clock,
-			Grace: cfg.LeaseGrace, Silence: cfg.Silence, RequireSilence: cfg.ProbePorts && cfg.Drivers.IsCluster(),
-			ReconnectTimeout: cfg.ReconnectTimeout, Nodes: cfg.Informers.Core().V1().Nodes().Lister(),
-		}),
+		leases:      cfg.Leases,
 		reports:     reportTimes{nodes: map[string]reportTime{}},
 		volumes:     newVolumes(),
 		attachments: newAttachments(),
@@ -133,7 +126,6 @@ func New(cfg Config) (*Monitor, error) {
 		awaitingPV:  index[string]{},
 		panicked:    sets.Set[item]{},
 		mountWaits:  map[origin]mountWait{},
-		newEvidence: make(chan struct{}, 1),
 		queue:       newChangeQueue(),
 		mounts:      make(chan mountReport),
 		fenceBegan:  make(chan struct{}, 1),
@@ -263,7 +255,7 @@ func (m *Monitor) loop(ctx context.Context) {
 	m.inheritMounts()
 
 	// The first check may confirm a failure, so the limits must know of all other overdue nodes by then.
-	if m.Evidence().SinceStandby {
+	if m.leases.Evidence().SinceStandby {
 		m.checkLeases(now)
 	}
 
@@ -285,7 +277,7 @@ func (m *Monitor) loop(ctx context.Context) {
 			work = func() { m.syncQueued(ctx, m.cfg.Clock.Now()) }
 		case result := <-m.swept:
 			work = func() { m.handleSweep(result) }
-		case <-m.newEvidence:
+		case <-m.leases.NewEvidence():
 			work = func() { m.checkLeases(m.cfg.Clock.Now()) }
 		case r := <-m.mounts:
 			work = func() { m.handleMountReport(r) }

@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/component-base/metrics"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -112,7 +113,7 @@ func TestLiveReadMustAgree(t *testing.T) {
 
 // The Lease may grow stale while the pod is being read.
 func TestLeaseIsRecheckedAfterTheRead(t *testing.T) {
-	short := func(c *Config) { c.LeaseGrace = time.Second }
+	short := withLeases(nodestate.Config{Grace: time.Second})
 	run(t, short, baseObjects(), func(r *fixture) {
 		r.react("get", "pods", func(clienttesting.Action) (bool, runtime.Object, error) {
 			time.Sleep(2 * time.Second)
@@ -274,6 +275,7 @@ func TestConfigIsValidated(t *testing.T) {
 		return Config{
 			DriverName: driver, Sweeper: &fakeDriver{}, Client: client, Informers: fakeapi.NewInformers(client),
 			LeaseInformer: coordinationinformers.NewLeaseInformer(client, v1.NamespaceNodeLease, 0, cache.Indexers{}),
+			Leases:        nodestate.NewLeases(nodestate.Config{}),
 		}
 	}
 	m, err := New(good())

@@ -73,7 +73,7 @@ func (m *Monitor) mayBeDown(name string) bool {
 	}
 
 	node, _ := m.listers.nodes.Get(name) // nil if deleted
-	return nodestate.Reported(node).GivenUp() || slices.Contains(m.Overdue(), name)
+	return nodestate.Reported(node).GivenUp() || slices.Contains(m.leases.Overdue(), name)
 }
 
 // syncLostNode counts a Node as down that was deleted while it was not Ready, as a spot instance is. If it

@@ -170,14 +170,14 @@ func TestNodeIsOverdueWhileItDoesNotRenewItsLease(t *testing.T) {
 			if signalled {
 				<-r.monitor.Changed()
 			}
-			if got := r.monitor.Overdue(); signalled != changed || !slices.Equal(got, nodes) {
+			if got := r.monitor.leases.Overdue(); signalled != changed || !slices.Equal(got, nodes) {
 				t.Errorf("overdue %q, signalled %v, want %q, %v", got, signalled, nodes, changed)
 			}
 		}
 		want(true) // the first verdicts
-		r.waitRenewing(DefaultLeaseGrace / 2)
+		r.waitRenewing(nodestate.DefaultGrace / 2)
 		want(false)
-		r.waitRenewing(DefaultLeaseGrace)
+		r.waitRenewing(nodestate.DefaultGrace)
 		want(true, "n2")
 		r.waitRenewing(time.Second)
 		want(false, "n2")
@@ -204,12 +204,12 @@ func TestKK85221_KK120328_NodeRenewsItsLease(t *testing.T) {
 // With Silence, a node fails as soon as its Lease is not renewed for long enough, and
 // is back with the next renewal.
 func TestNodeFailsByItsLease(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.Silence = 10 * time.Second }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+	run(t, withLeases(nodestate.Config{Grace: nodestate.DefaultGrace, Silence: 10 * time.Second}), baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		const lateAfter, silence = 12 * time.Second, 10 * time.Second
 		r.setLease("n1", t0.Add(time.Minute), 40)
 		failed := func(want bool) {
 			t.Helper()
-			if got, err := r.monitor.NodeFailed(r.ctx, "n1"); got != want || err != nil {
+			if got, err := r.monitor.leases.ReadFailed(r.ctx, "n1"); got != want || err != nil {
 				t.Errorf("failed %v, %v, want %v", got, err, want)
 			}
 		}
@@ -254,7 +254,7 @@ func TestSilentNodeIsNotReadBeforeItIsGivenUp(t *testing.T) {
 
 // While the API server is away no node can renew its Lease. Afterwards each has time for it.
 func TestLeasesAfterAnOutageOfTheServer(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.Silence = 10 * time.Second }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+	run(t, withLeases(nodestate.Config{Grace: nodestate.DefaultGrace, Silence: 10 * time.Second}), baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		down := r.outages()
 		r.setLease("n1", t0.Add(time.Minute), 40)
 		down.Store(true)
@@ -270,7 +270,7 @@ func TestLeasesAfterAnOutageOfTheServer(t *testing.T) {
 
 // A kubelet renews a Lease that lasts for 200 seconds every 50.
 func TestLeaseThatLastsLong(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.Silence = 10 * time.Second }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+	run(t, withLeases(nodestate.Config{Grace: nodestate.DefaultGrace, Silence: 10 * time.Second}), baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		for i := range 3 {
 			r.setLease("n1", t0.Add(time.Duration(i+1)*50*time.Second), 200)
 			r.sleep(49*time.Second + time.Millisecond)
@@ -284,7 +284,7 @@ func TestLeaseThatLastsLong(t *testing.T) {
 
 // The API server is back for a moment only, and then once more: no node can have renewed.
 func TestServerIsBackForAMoment(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.Silence = 10 * time.Second }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+	run(t, withLeases(nodestate.Config{Grace: nodestate.DefaultGrace, Silence: 10 * time.Second}), baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		var down atomic.Bool
 		var answered atomic.Int32
 		r.react("get", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
@@ -312,7 +312,7 @@ func TestServerIsBackForAMoment(t *testing.T) {
 
 // A kubelet whose request hangs renews its Lease 17 seconds after an outage.
 func TestKubeletRenewsLateAfterAnOutage(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.Silence = 10 * time.Second }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+	run(t, withLeases(nodestate.Config{Grace: nodestate.DefaultGrace, Silence: 10 * time.Second}), baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		down := r.outages()
 		r.renew("n1")
 		down.Store(true)
@@ -342,7 +342,7 @@ func TestNodeIsGivenUpAfterAnOutage(t *testing.T) {
 
 func (r *fixture) wantStillFailed(when string, want bool) {
 	r.t.Helper()
-	if got, err := r.monitor.NodeStillFailed(r.ctx, "n1"); got != want || err != nil {
+	if got, err := r.monitor.leases.ReadStillFailed(r.ctx, "n1"); got != want || err != nil {
 		r.t.Errorf("%s the node counts as failed: %t, %v", when, got, err)
 	}
 }
@@ -370,7 +370,7 @@ func TestFailedNodeThatRenewsForAMomentFailsAgain(t *testing.T) {
 		r.sleep(time.Minute)
 		r.wantStillFailed("at first", true)
 		r.renew("n1")
-		r.sleep(DefaultLeaseGrace - time.Second)
+		r.sleep(nodestate.DefaultGrace - time.Second)
 		r.wantStillFailed("after a renewal", false)
 		r.sleep(2 * time.Second)
 		r.wantStillFailed("when it is overdue again", true)

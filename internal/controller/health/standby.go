@@ -56,9 +56,6 @@ func (m *Monitor) standBy(ctx context.Context) {
 // startProbes starts the probes of the API server and of the kubelets, unless Observe or Run has done so.
 func (m *Monitor) startProbes(ctx context.Context, wg *sync.WaitGroup) {
 	m.probesStarted.Do(func() {
-		wg.Go(func() { m.leases.ProbeAPIServer(ctx, m.cfg.Drivers.Name()) })
-		if m.cfg.ProbePorts {
-			wg.Go(func() { m.leases.ProbePorts(ctx, m.triggerLeaseCheck) })
-		}
+		wg.Go(func() { m.leases.Probe(ctx, m.cfg.Drivers.Name()) })
 	})
 }

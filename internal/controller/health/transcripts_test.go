@@ -66,7 +66,7 @@ func newTranscript() *transcript {
 		start: start, now: start,
 		tracker:    newTracker(testRules),
 		leaseStore: store,
-		leases:     newLeases(store, DefaultLeaseGrace),
+		leases:     newLeases(store, nodestate.DefaultGrace),
 		at:         newAttachments(),
 		asked:      sets.Set[volume.Handle]{"vol-1": {}, "vol-2": {}},
 		stored:     map[origin][]volume.Reading{},

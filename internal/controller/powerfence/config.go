@@ -29,9 +29,9 @@ type Planner interface {
 type Heartbeats interface {
 	// Overdue returns the sorted names of the nodes that do not.
 	Overdue() []string
-	// NodeStillFailed reads from the API server whether a node has not renewed its Lease since it was found to
+	// ReadStillFailed reads from the API server whether a node has not renewed its Lease since it was found to
 	// have failed, although it could have.
-	NodeStillFailed(ctx context.Context, node string) (bool, error)
+	ReadStillFailed(ctx context.Context, node string) (bool, error)
 }
 
 // Evidence knows what the kubelets' ports show, and lets a node fail before Kubernetes has noticed.
@@ -57,7 +57,7 @@ type Config struct {
 	File string
 	// MaxFailingNodes and MaxSilentNodes are the Planner's limits. They only raise the default of maxOffsPerHour.
 	MaxFailingNodes, MaxSilentNodes intstr.IntOrString
-	// ReconnectTimeout is that of health.Config. The controller only warns if it is too long.
+	// ReconnectTimeout is that of nodestate.Config. The controller only warns if it is too long.
 	ReconnectTimeout time.Duration
 	// Evidence is optional.
 	Evidence Evidence

@@ -35,11 +35,7 @@ func readNode(ctx context.Context, client kubernetes.Interface, name string) (no
 }
 
 func (c *Controller) stateOf(node *v1.Node) nodestate.State {
-	state := nodestate.Reported(node)
-	if c.isOverdue(node.Name) {
-		state.Heartbeat = nodestate.LeaseExpired
-	}
-	return state
+	return nodestate.ReportedWith(node, nodestate.Signs{Overdue: c.isOverdue(node.Name)})
 }
 
 func (c *Controller) isOverdue(node string) bool {

@@ -39,7 +39,7 @@ func (c *Controller) mayFence(ctx context.Context, node nodeWithLease, findObsta
 		return false, nil // the Planner reports it
 	}
 	// The node may have renewed its Lease since the cache last showed it.
-	stillFailed, err := c.cfg.Heartbeats.NodeStillFailed(ctx, node.Name)
+	stillFailed, err := c.cfg.Heartbeats.ReadStillFailed(ctx, node.Name)
 	if !stillFailed && err == nil {
 		klog.FromContext(ctx).V(4).Info("Not calling the power device, because a live read does not confirm the failure", "node", node.Name)
 	}

@@ -113,7 +113,7 @@ func (t *Thaw) findFrozenNodes(driver string) (frozen []string) {
 
 	for _, name := range sets.List(names) {
 		node, err := t.nodes.Get(name)
-		if err != nil || nodestate.Of(node, nodestate.FailureConfirmed, t.cfg.Trust).Phase() == nodestate.Off {
+		if err != nil || nodestate.Of(node, nodestate.Signs{Failed: true}, t.cfg.Trust).Phase() == nodestate.Off {
 			continue
 		}
 		if nodestate.Reported(node).Unknown() || slices.Contains(t.cfg.Overdue(), name) {

@@ -55,8 +55,8 @@ func (l *Leases) couldRenewFor(now time.Time) time.Duration {
 	return min(l.server.availableFor(now), now.Sub(l.standby.endedAt))
 }
 
-// ProbeAPIServer reads a Lease periodically until ctx ends. NotFound is a success, since it also comes from etcd.
-func (l *Leases) ProbeAPIServer(ctx context.Context, lease string) {
+// probeAPIServer reads a Lease periodically until ctx ends. NotFound is a success, since it also comes from etcd.
+func (l *Leases) probeAPIServer(ctx context.Context, lease string) {
 	ticker := l.cfg.Clock.NewTicker(ProbeInterval)
 	defer ticker.Stop()
 	for {

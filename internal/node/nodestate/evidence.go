@@ -154,6 +154,7 @@ func (l *Leases) NoteReadsOff(name string, renewTime time.Time, off bool) {
 		seen.readsOff = off
 		l.record(name, seen)
 	}
+	l.signalEvidence()
 }
 
 // NoteDeviceChecked records that this process has checked the node's power devices, and has read them after that.
@@ -164,6 +165,7 @@ func (l *Leases) NoteDeviceChecked(name string, renewTime time.Time) {
 		seen.deviceChecked = true
 		l.record(name, seen)
 	}
+	l.signalEvidence()
 }
 
 // seemsOff reports whether a power device has read the machine as off. If another ha-sidecar has read that, its

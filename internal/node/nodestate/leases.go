@@ -1,6 +1,7 @@
 package nodestate
 
 import (
+	"context"
 	"reflect"
 	"slices"
 	"sync"
@@ -43,6 +44,9 @@ func renewTimeOf(lease *coordinationv1.Lease) time.Time {
 	return lease.Spec.RenewTime.Time
 }
 
+// DefaultGrace is the default of Config.Grace.
+const DefaultGrace = 20 * time.Second
+
 // Config of Leases.
 type Config struct {
 	Client kubernetes.Interface
@@ -55,6 +59,9 @@ type Config struct {
 	// Silence is how long a node must be out of reach before it fails, whether or not its Ready condition is Unknown by
 	// then. With zero, that condition decides.
 	Silence time.Duration
+	// ProbePorts connects to the kubelet's port of a node whose Lease is late, to learn whether its machine still runs
+	// (ADR 49). Without it, ReconnectTimeout has no effect.
+	ProbePorts bool
 	// RequireSilence lets only a node whose port is silent fail while it is Ready. Without it, a late Lease also suffices
 	// for a node that is not probed, or that is one of two.
 	RequireSilence bool
@@ -67,6 +74,8 @@ type Leases struct {
 	cfg    Config
 	server availability
 
+	// newEvidence signals the result of a probe or of a power device.
+	newEvidence chan struct{}
 	// overdue has the sorted names of the nodes whose Leases have expired.
 	overdue atomic.Pointer[[]string]
 
@@ -121,29 +130,46 @@ type observation struct {
 	// grace is just over half the Lease's duration: a kubelet renews after a quarter, and its request may
 	// hang for another.
 	grace time.Duration
-
 	// lateAfter is how long after a renewal the next one counts as missing.
 	lateAfter time.Duration
-	// answered is true if the kubelet's port has answered while the Lease was late.
+
+	// These three describe the time since that renewal, and the next one resets them.
+	portResults
+	deviceResults
+	failureWait
+
+	// reconnection is the kubelet's last loss of its connection. It outlasts a renewal.
+	reconnection reconnection
+}
+
+// portResults is what the probes of the kubelet's port have shown while the Lease was late.
+type portResults struct {
+	// answered is true if the port has answered.
 	answered bool
-	// wasSilent is true if the port has missed two probes in a row while the Lease was late.
+	// wasSilent is true if the port has missed two probes in a row.
 	wasSilent bool
 	// wasGone is true if that has lasted for silentFor or began with the first probe, while this process reached the other nodes.
 	wasGone bool
-	// readsOff is true if a power device has read the machine as off since this renewal.
-	readsOff bool
-	// deviceChecked is true if this process has checked and read the machine's power devices since this renewal.
-	deviceChecked bool
-	// reportedAgain is true if the kubelet has ended Ready=Unknown since this renewal.
-	reportedAgain bool
-	// life is what the probes of the kubelet's port have shown since the Lease became late.
+	// life is the latest sign that the machine runs.
 	life life
+}
+
+// deviceResults is what the machine's power devices have shown.
+type deviceResults struct {
+	// readsOff is true if one has read the machine as off.
+	readsOff bool
+	// deviceChecked is true if this process has checked them, and has read them after that.
+	deviceChecked bool
+}
+
+// failureWait is how far the node has come towards counting as failed.
+type failureWait struct {
 	// unknownAt is when this process first saw Ready=Unknown, which starts the reconnect timeout. It is zero before.
 	unknownAt time.Time
+	// reportedAgain is true if the kubelet has ended Ready=Unknown.
+	reportedAgain bool
 	// waitingSince is when the node would have failed, had it not waited for the Leases of other nodes to expire too.
 	waitingSince time.Time
-	// reconnection is the kubelet's last loss of its connection. Unlike the other fields, it outlasts a renewal.
-	reconnection reconnection
 }
 
 // inTimeUntil returns when the node stops counting as one that renews in time, or zero if it is not known to be one.
@@ -154,11 +180,40 @@ func (s observation) inTimeUntil() time.Time {
 	return s.at.Add(s.lateAfter)
 }
 
-// NewLeases knows no node yet. Its owner calls Sync for each change of a Lease and TrackShutdown for each of a Node,
-// calls FindOverdue periodically, and runs ProbeAPIServer and ProbePorts.
+// NewLeases knows no node yet. The health monitor feeds it: it calls Sync for each change of a Lease and TrackShutdown for
+// each of a Node, calls FindOverdue periodically and on NewEvidence, and runs Probe. Other controllers ask it about nodes.
 func NewLeases(cfg Config) *Leases {
-	return &Leases{cfg: cfg, seen: map[string]observation{}, ports: map[string]port{}, failed: map[string]failure{}, shutdowns: map[string]time.Time{}}
+	return &Leases{
+		cfg: cfg, newEvidence: make(chan struct{}, 1),
+		seen: map[string]observation{}, ports: map[string]port{}, failed: map[string]failure{}, shutdowns: map[string]time.Time{},
+	}
 }
+
+// Probe checks the API server and the kubelets' ports until ctx ends. It reads the Lease with that name, which need
+// not exist.
+func (l *Leases) Probe(ctx context.Context, lease string) {
+	var wg sync.WaitGroup
+	if l.cfg.ProbePorts {
+		wg.Go(func() { l.probePorts(ctx) })
+	}
+
+	l.probeAPIServer(ctx, lease)
+	wg.Wait()
+}
+
+// NewEvidence signals that FindOverdue may find something new.
+func (l *Leases) NewEvidence() <-chan struct{} { return l.newEvidence }
+
+// signalEvidence never blocks: one pending signal stands for all.
+func (l *Leases) signalEvidence() {
+	select {
+	case l.newEvidence <- struct{}{}:
+	default:
+	}
+}
+
+// RenewTime returns the time in a node's cached Lease, which is by that node's clock. It is zero if there is none.
+func (l *Leases) RenewTime(node string) time.Time { return l.cfg.Cache.RenewTime(node) }
 
 // Sync records a node's cached Lease, and reports whether it was renewed.
 func (l *Leases) Sync(node string, now time.Time) (renewed bool) {

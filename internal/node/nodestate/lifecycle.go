@@ -56,5 +56,5 @@ func IfStopped(node *v1.Node, trust Trust) (State, bool) {
 	stopped := *node
 	stopped.Spec.Taints = append(slices.Clip(node.Spec.Taints), v1.Taint{Key: taintShutdown, Effect: v1.TaintEffectNoSchedule})
 	stopped.Status.Conditions = []v1.NodeCondition{{Type: v1.NodeReady, Status: v1.ConditionUnknown}}
-	return Of(&stopped, FailureConfirmed, trust), catalog.PlatformOf(node.Spec.ProviderID).Shutdown != catalog.NoTaint
+	return Of(&stopped, Signs{Failed: true}, trust), catalog.PlatformOf(node.Spec.ProviderID).Shutdown != catalog.NoTaint
 }

@@ -65,7 +65,7 @@ func (l *Leases) Confirm(ctx context.Context, name string) (State, error) {
 		return State{}, err
 	}
 
-	state := Of(node, FailureConfirmed, trustNothing)
+	state := Of(node, Signs{Failed: true}, trustNothing)
 	within := RenewedWithin
 	if state.GivenUp() {
 		within = min(within, l.cfg.Grace)
@@ -103,6 +103,14 @@ func (l *Leases) ReadFailed(ctx context.Context, node string) (bool, error) {
 
 	renewTime, err := l.readRenewTimeBriefly(ctx, node)
 	return err == nil && renewTime.Equal(last), err
+}
+
+// ReadFailedEarly is FailedEarly, confirmed by the Lease on the API server.
+func (l *Leases) ReadFailedEarly(ctx context.Context, node string) (bool, error) {
+	if !l.FailedEarly(node) {
+		return false, nil
+	}
+	return l.ReadFailed(ctx, node)
 }
 
 // ReadRenewed reports whether a node has failed, and its Lease on the API server has been renewed since. A Lease that

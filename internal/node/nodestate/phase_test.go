@@ -24,7 +24,7 @@ func TestPhase(t *testing.T) {
 		"declared off":                      {v1.ConditionUnknown, FailureConfirmed, outOfService, Off},
 	} {
 		node := &v1.Node{Spec: v1.NodeSpec{Taints: c.taints}, Status: v1.NodeStatus{Conditions: []v1.NodeCondition{{Type: v1.NodeReady, Status: c.ready}}}}
-		if got := Of(node, c.heartbeat, trustNothing).Phase(); got != c.want {
+		if got := Of(node, Signs{Overdue: c.heartbeat == LeaseExpired, Failed: c.heartbeat == FailureConfirmed}, trustNothing).Phase(); got != c.want {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
 	}

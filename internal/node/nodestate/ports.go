@@ -80,8 +80,8 @@ func (p port) after(result probeResult, began, renewedAt time.Time) (port, probe
 	return next, result
 }
 
-// ProbePorts connects to the ports of kubelets until ctx ends, and calls changed after each round.
-func (l *Leases) ProbePorts(ctx context.Context, changed func()) {
+// probePorts connects to the ports of kubelets until ctx ends.
+func (l *Leases) probePorts(ctx context.Context) {
 	ticker := l.cfg.Clock.NewTicker(portInterval)
 	defer ticker.Stop()
 	for {
@@ -94,7 +94,7 @@ func (l *Leases) ProbePorts(ctx context.Context, changed func()) {
 		began := l.cfg.Clock.Now()
 		if due := l.findDuePorts(began); len(due) > 0 {
 			l.recordProbes(began, due, l.probe(ctx, due))
-			changed()
+			l.signalEvidence()
 		}
 	}
 }

@@ -65,15 +65,34 @@ type State struct {
 	destroyed bool
 }
 
-// OfDestroyed is the state of a deleted Node whose machine the platform has destroyed.
-func OfDestroyed(heartbeat Heartbeat) State {
-	return State{Heartbeat: heartbeat, Off: "since its platform has destroyed it", destroyed: true}
+// Signs is what is known of a node beside its Node. The zero value is a node that renews its Lease.
+type Signs struct {
+	// Overdue is true if the Lease has expired, and Failed if live reads have confirmed that the node is down.
+	Overdue, Failed bool
+	// Destroyed is true if the Node is deleted, and its platform has destroyed the machine.
+	Destroyed bool
+	// ReadsOff and ShowsLife are those of State.
+	ReadsOff, ShowsLife bool
+}
+
+func (s Signs) heartbeat() Heartbeat {
+	switch {
+	case s.Failed:
+		return FailureConfirmed
+	case s.Overdue:
+		return LeaseExpired
+	}
+	return LeaseRenewed
 }
 
 // Of derives the state of a node, which is nil if it was deleted. It is pure, so it serves a cached Node and a
 // live one alike.
-func Of(node *v1.Node, heartbeat Heartbeat, trust Trust) State {
-	s := State{Heartbeat: heartbeat}
+func Of(node *v1.Node, signs Signs, trust Trust) State {
+	if signs.Destroyed {
+		return State{Heartbeat: signs.heartbeat(), Off: "since its platform has destroyed it", destroyed: true}
+	}
+
+	s := State{Heartbeat: signs.heartbeat(), ReadsOff: signs.ReadsOff, ShowsLife: signs.ShowsLife}
 	if node != nil {
 		s.BootID = node.Status.NodeInfo.BootID
 		s.condition, s.Since = conditionOf(node)
@@ -88,7 +107,10 @@ func Of(node *v1.Node, heartbeat Heartbeat, trust Trust) State {
 }
 
 // Reported is the state that the Node alone shows, for a reader that knows no Leases and does not rely on Off.
-func Reported(node *v1.Node) State { return Of(node, LeaseRenewed, trustNothing) }
+func Reported(node *v1.Node) State { return ReportedWith(node, Signs{}) }
+
+// ReportedWith is Reported for a reader that knows the Leases.
+func ReportedWith(node *v1.Node, signs Signs) State { return Of(node, signs, trustNothing) }
 
 func conditionOf(node *v1.Node) (condition, time.Time) {
 	for i := range node.Status.Conditions {

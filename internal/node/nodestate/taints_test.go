@@ -24,7 +24,7 @@ func TestPowerTaintProvesOnlyThatItsOwnBootHasEnded(t *testing.T) {
 			Spec:   v1.NodeSpec{Taints: []v1.Taint{{Key: v1.TaintNodeOutOfService, Value: "ha-sidecar.boot-1", Effect: v1.TaintEffectNoExecute}}},
 			Status: v1.NodeStatus{NodeInfo: v1.NodeSystemInfo{BootID: c.boot}, Conditions: []v1.NodeCondition{{Type: v1.NodeReady, Status: c.ready}}},
 		}
-		if off := Of(node, LeaseRenewed, Trust{}).Off != ""; off != c.off {
+		if off := Of(node, Signs{}, Trust{}).Off != ""; off != c.off {
 			t.Errorf("%s: off is %t", name, off)
 		}
 	}

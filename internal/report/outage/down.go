@@ -133,12 +133,8 @@ func (t *Tracker) notReadySinceReturn() (waiting []outage) {
 // stateOf returns the state of a node, and the time of its last heartbeat.
 func (t *Tracker) stateOf(name string) (state nodestate.State, heartbeat time.Time) {
 	node, _ := t.nodes.Get(name) // nil if it was deleted
-	heartbeat, overdue := t.cfg.Health.LastHeartbeat(name)
-	state = nodestate.Reported(node)
-	if overdue {
-		state.Heartbeat = nodestate.LeaseExpired
-	}
-	return state, heartbeat
+	heartbeat, overdue := t.cfg.Leases.LastHeartbeat(name)
+	return nodestate.ReportedWith(node, nodestate.Signs{Overdue: overdue}), heartbeat
 }
 
 // IsUp reports whether a node is Ready, and renews its Lease.

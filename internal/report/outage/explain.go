@@ -97,7 +97,7 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 	failingStorage := t.describeFailingStorage(troubles.FailingStorage, found)
 	fencedAlive := t.findWorkingPodsInFence()
 	subjectOf := t.Subjects()
-	alive := t.cfg.Health.Evidence().Alive
+	alive := t.cfg.Leases.Evidence().Alive
 	now := t.cfg.Clock.Now()
 
 	// A user pastes all commands of one status, so they may cordon only one node. The order keeps that the same one.

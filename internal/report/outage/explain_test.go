@@ -26,7 +26,7 @@ func waitOfAMove(t *testing.T, drivers volume.Drivers, step status.Step, lastErr
 	caches := kubecache.NewInformers(client)
 	idle := noLeader{nodestate.NewLeaseCache(caches.Coordination().V1().Leases().Informer().GetIndexer())}
 	tracker, err := New(Config{
-		Drivers: drivers, Health: idle, Failover: idle,
+		Drivers: drivers, Health: idle, Leases: idle, Failover: idle,
 		Operations: func() []move.Progress { return moves }, FenceWaits: func() []status.Wait { return nil },
 		StopErasesDisks: localdisks.ErasedByPlatform, Client: client, Informers: caches, Clock: clock.RealClock{},
 	})

@@ -32,7 +32,7 @@ func BenchmarkGrowth(b *testing.B) {
 		caches := kubecache.NewInformers(client)
 		idle := noLeader{nodestate.NewLeaseCache(caches.Coordination().V1().Leases().Informer().GetIndexer())}
 		t, err := New(Config{
-			Drivers: volume.ClusterDrivers(nil, nil), Health: idle, Failover: idle,
+			Drivers: volume.ClusterDrivers(nil, nil), Health: idle, Leases: idle, Failover: idle,
 			Operations: func() []move.Progress { return moves }, FenceWaits: func() []status.Wait { return nil },
 			StopErasesDisks: localdisks.ErasedByPlatform, Client: client, Informers: caches, Clock: clock.RealClock{},
 		})

@@ -36,7 +36,7 @@ func (t *Tracker) onFailedInlineVolumes() (hit []outage) {
 
 	for _, csiNode := range t.nfsReports(troubled) {
 		report, err := volume.ParseNodeReport(csiNode.Annotations[volume.NodeReportKey(volume.ClusterName)])
-		isOutdated := t.cfg.Health.RenewTime(csiNode.Name).Sub(report.Time.Time) > reportCountsFor // both by the node's clock
+		isOutdated := t.cfg.Leases.RenewTime(csiNode.Name).Sub(report.Time.Time) > reportCountsFor // both by the node's clock
 		if err == nil && !isOutdated && t.IsUp(csiNode.Name) {
 			hit = append(hit, t.findInlineFailures(csiNode.Name, report)...)
 		}

@@ -33,7 +33,7 @@ func Read(ctx context.Context, client kubernetes.Interface, namespace string, cl
 	leases := caches.Coordination().V1().Leases().Informer()
 	idle := noLeader{nodestate.NewLeaseCache(leases.GetIndexer())}
 	t, err := New(Config{
-		Drivers: volume.ClusterDrivers(nil, nil), Health: idle, Failover: idle,
+		Drivers: volume.ClusterDrivers(nil, nil), Health: idle, Leases: idle, Failover: idle,
 		Operations: func() []move.Progress { return nil }, FenceWaits: func() []status.Wait { return nil },
 		StopErasesDisks: localdisks.ErasedByPlatform,
 		Client:          client, Informers: caches, Clock: clk,
@@ -89,7 +89,7 @@ func fill[L runtime.Object](ctx context.Context, what string, informer cache.Sha
 	return nil
 }
 
-// noLeader implements Health and Failover. A node fails only by its Ready condition, since this machine's clock may be wrong.
+// noLeader implements Health, Leases and Failover. A node fails only by its Ready condition, since this machine's clock may be wrong.
 type noLeader struct{ nodestate.LeaseCache }
 
 func (n noLeader) LastHeartbeat(node string) (time.Time, bool) { return n.RenewTime(node), false }

@@ -21,7 +21,7 @@ const completedWithin = 10 * time.Minute
 // Observe returns the outages of the last check, and the moves whose records may have changed since a time.
 func (t *Tracker) Observe(since time.Time) (_ history.Observation, complete bool) {
 	down := t.described.Load()
-	if down == nil || t.checkedAt.Load().IsZero() || slices.ContainsFunc(t.cfg.Health.Undecided(), t.IsUp) {
+	if down == nil || t.checkedAt.Load().IsZero() || slices.ContainsFunc(t.cfg.Leases.Undecided(), t.IsUp) {
 		return history.Observation{}, false
 	}
 

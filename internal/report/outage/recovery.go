@@ -138,7 +138,7 @@ func (t *Tracker) isStillDown(o outage) bool {
 	// A node that has just been away may fail again, so a pod that is not Ready there is not blamed on its program yet.
 	mayHang := move.Runs(o.pod) && !move.IsReady(o.pod) && !podstate.WasNeverReady(o.pod)
 	isUncertain := o.stayed && o.kind == status.DeadNode && mayHang
-	readyFor := t.cfg.Health.RenewTime(o.pod.Spec.NodeName).Sub(state.Since) // both by the node's clock
+	readyFor := t.cfg.Leases.RenewTime(o.pod.Spec.NodeName).Sub(state.Since) // both by the node's clock
 	return isUncertain && min(readyFor, t.cfg.Clock.Since(o.hitAt)) < soundAfter
 }
 

@@ -61,9 +61,13 @@ const (
 	attachesKeptFor = time.Hour
 )
 
-// Health reports which volumes and nodes fail. The health monitor implements it.
+// Health reports which volumes fail. The health monitor implements it.
 type Health interface {
 	Verdicts() []volume.Verdict
+}
+
+// Leases reports which nodes fail. nodestate.Leases implements it.
+type Leases interface {
 	LastHeartbeat(node string) (at time.Time, overdue bool)
 	RenewTime(node string) time.Time
 	NotRenewing() []string
@@ -81,6 +85,7 @@ type Failover interface {
 type Config struct {
 	Drivers  volume.Drivers
 	Health   Health
+	Leases   Leases
 	Failover Failover
 	// Operations returns the moves that are under way.
 	Operations func() []move.Progress
@@ -248,7 +253,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 
 // find returns the pods that are down now, by namespace and name. It changes nothing that the next check reads.
 func (t *Tracker) find() map[string]outage {
-	evidence := t.cfg.Health.Evidence()
+	evidence := t.cfg.Leases.Evidence()
 	found := t.findDown(evidence)
 	t.recall(found, evidence)
 	t.dropPlaceholders(found)
@@ -289,7 +294,7 @@ func (t *Tracker) Now() Snapshot {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 
-	s.Incomplete = slices.ContainsFunc(t.cfg.Health.Undecided(), t.IsUp)
+	s.Incomplete = slices.ContainsFunc(t.cfg.Leases.Undecided(), t.IsUp)
 
 	for name, o := range found {
 		if move.Reason(o.wait.Reason).Row().Effect == move.Delays {

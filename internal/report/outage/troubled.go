@@ -63,7 +63,7 @@ func indexStatefulPod(pod *v1.Pod) []string {
 
 // troubledNodes returns all nodes that are not up, and perhaps some that are.
 func (t *Tracker) troubledNodes() sets.Set[string] {
-	names := sets.New(t.cfg.Health.NotRenewing()...)
+	names := sets.New(t.cfg.Leases.NotRenewing()...)
 	for _, node := range t.unreadyNodes(troubled) {
 		names.Insert(node.Name)
 	}

@@ -159,7 +159,7 @@ func (f *fixture) build(newInformers func(kubernetes.Interface) informers.Shared
 	cfg := f.cfg
 	cfg.Informers = newInformers(f.api)
 	f.policy.Drivers = cfg.Drivers
-	decider := must(failover.New(failover.Config{Policy: f.policy, Health: f, Fences: f.offers, Informers: cfg.Informers, Failing: make(chan string)}))
+	decider := must(failover.New(failover.Config{Policy: f.policy, Health: f, Leases: f, Fences: f.offers, Informers: cfg.Informers, Failing: make(chan string)}))
 	if cfg.Failover = decider; f.wrap != nil {
 		cfg.Failover = f.wrap(decider)
 	}

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/klog/v2"
+	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/cmd/ha-sidecar/app"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
@@ -28,6 +29,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -189,13 +191,17 @@ func (w *world) command(interrupt time.Duration, args ...string) (output string,
 func (r *replica) runEagerFence(ctx context.Context) error {
 	client := kubernetes.NewForConfigOrDie(r.connect())
 	shared, leases := kubecache.NewInformers(client), must(kubecache.NewLeaseInformer(client))
-	monitor := must(health.New(health.Config{Drivers: volume.ClusterDrivers(nil, nil), Client: client, Informers: shared, LeaseInformer: leases}))
+	nodes := nodestate.NewLeases(nodestate.Config{
+		Client: client, Cache: nodestate.NewLeaseCache(leases.GetIndexer()), Nodes: shared.Core().V1().Nodes().Lister(),
+		Clock: clock.RealClock{}, Grace: nodestate.DefaultGrace,
+	})
+	monitor := must(health.New(health.Config{Drivers: volume.ClusterDrivers(nil, nil), Client: client, Informers: shared, LeaseInformer: leases, Leases: nodes}))
 	cfg := powerfence.Config{
-		File: r.w.path, MaxFailingNodes: intstr.FromInt(maxFailing), Namespace: namespace, Planner: eagerPlanner{}, Heartbeats: monitor, IsLeader: r.leads.Load,
+		File: r.w.path, MaxFailingNodes: intstr.FromInt(maxFailing), Namespace: namespace, Planner: eagerPlanner{}, Heartbeats: nodes, IsLeader: r.leads.Load,
 		Client: client, Informers: shared, LeaseInformer: leases, Recorder: &record.FakeRecorder{}, Subject: &v1.ObjectReference{},
 	}
 	if r.w.eagerHeartbeats {
-		cfg.Heartbeats = eagerHeartbeats{monitor}
+		cfg.Heartbeats = eagerHeartbeats{nodes}
 	}
 	power := must(powerfence.New(cfg))
 	shared.StartWithContext(ctx)
@@ -215,9 +221,9 @@ func (eagerPlanner) NodesWithOrder(order plan.MachineOrder) []string {
 	return []string{"n0"}
 }
 
-type eagerHeartbeats struct{ *health.Monitor }
+type eagerHeartbeats struct{ *nodestate.Leases }
 
-func (eagerHeartbeats) NodeStillFailed(context.Context, string) (bool, error) { return true, nil }
+func (eagerHeartbeats) ReadStillFailed(context.Context, string) (bool, error) { return true, nil }
 
 // depose ends the leadership without the process noticing, and lets another lead after so long.
 func (w *world) depose(next time.Duration) {
