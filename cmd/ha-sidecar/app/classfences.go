@@ -117,8 +117,7 @@ func (c *controllers) offerOf(f fence, nodes []string) volume.FenceOffer {
 
 	offer.Destroyed = c.power.Destroyed()
 	if len(nodes) > 0 {
-		offer.Obstacles = c.power.Obstacles(nodes)
-		offer.Remedies = c.power.Remedies(offer.Obstacles)
+		offer.Obstacles, offer.Remedies = c.power.Obstacles(nodes)
 		offer.CanRead = c.power.CanRead()
 	}
 	return offer

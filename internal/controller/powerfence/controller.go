@@ -88,6 +88,8 @@ type Controller struct {
 	deleted         deletedNodes
 	waits           waits
 	readings        readings
+	// renewingAfterOff has the names of the nodes that were switched off, and renew their Leases with no boot ID reported.
+	renewingAfterOff sync.Map
 	// misspelt has the device.spelling of each device whose agent has ignored a parameter. Those are not used any more.
 	misspelt sync.Map
 	reported events.Dedup[eventKey, string]
@@ -200,6 +202,11 @@ func (c *Controller) Run(ctx context.Context) error {
 		for _, wait := range c.Waits() {
 			if known[wait.Node] == nil {
 				c.waits.set(status.Wait{Node: wait.Node})
+			}
+		}
+		for name := range c.renewingAfterOff.Range {
+			if known[name.(string)] == nil {
+				c.renewingAfterOff.Delete(name)
 			}
 		}
 		c.reported.ForgetFunc(func(key eventKey, _ string) bool { return key.node != "" && known[key.node] == nil })

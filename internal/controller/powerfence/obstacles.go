@@ -13,16 +13,17 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 // Obstacles explains for each of the nodes why its machine may not be switched off once it has failed. It omits
 // those that may, and changes nothing. The limit on failing nodes is not among these: the Planner applies it.
-func (c *Controller) Obstacles(names []string) map[string]string {
+//
+// remedies says how to make the entry of a working node usable. Any other obstacle has its own advice.
+func (c *Controller) Obstacles(names []string) (obstacles, remedies map[string]string) {
 	if len(names) == 0 {
-		return nil
+		return nil, nil
 	}
 
 	nodes := c.listNodes()
@@ -34,7 +35,7 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 		sharers = t.file.FindSharers(nodes)
 	}
 
-	obstacles := map[string]string{}
+	obstacles, remedies = map[string]string{}, map[string]string{}
 	findHarm := c.harmFinder(t.file, nodes)
 	offsAhead := c.countOffsAhead(nodes)
 	for _, name := range names {
@@ -50,7 +51,16 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 		if !c.isInMaintenance(node) {
 			why = cmp.Or(why, findHarm(node), c.findRateObstacle(node, len(nodes), offsAhead))
 		}
-		why = cmp.Or(why, t.findObstacle(node), c.findSuspectDevice(node, t.file))
+
+		if why == "" {
+			why = t.findObstacle(node)
+
+			// A node that has failed cannot be tested.
+			if why != "" && c.isUp(node) {
+				remedies[name] = t.remedyForEntry(node)
+			}
+		}
+		why = cmp.Or(why, c.findSuspectDevice(node, t.file))
 
 		// For a working node this is a forecast.
 		if c.isUp(node) {
@@ -62,11 +72,12 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 		}
 	}
 
-	return obstacles
+	return obstacles, remedies
 }
 
 func (c *Controller) findObstacle(node *v1.Node) string {
-	return c.Obstacles([]string{node.Name})[node.Name]
+	obstacles, _ := c.Obstacles([]string{node.Name})
+	return obstacles[node.Name]
 }
 
 // findReadObstacle returns why a machine that reads off may not count as off, or "". Nothing is switched, so the limits do
@@ -109,7 +120,7 @@ func (c *Controller) findGeneralObstacle(nodes []*v1.Node) string {
 
 	// Such a node may have outlived its "off". The devices of other nodes may then be as wrong.
 	for _, node := range nodes {
-		wasOff := nodestate.HasFenceTaint(node) || c.waits.get(node.Name).Reason == string(move.MachineUnidentified)
+		wasOff := nodestate.HasFenceTaint(node) || c.isRenewingAfterOff(node.Name)
 		if wasOff && c.renewsLease(node.Name) {
 			return "node " + node.Name + " was switched off and renews its Lease, and is not yet known to have rebooted"
 		}

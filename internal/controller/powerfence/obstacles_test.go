@@ -135,7 +135,8 @@ func TestObstacles(t *testing.T) {
 					ObjectMeta: metav1.ObjectMeta{Namespace: v1.NamespaceNodeLease, Name: node.Name}, Spec: coordinationv1.LeaseSpec{RenewTime: new(metav1.NowMicro())},
 				}))
 			}
-			if got, found := c.Obstacles([]string{"n0"})["n0"]; found != (tc.want != "") || !strings.Contains(got, tc.want) {
+			obstacles, _ := c.Obstacles([]string{"n0"})
+			if got, found := obstacles["n0"]; found != (tc.want != "") || !strings.Contains(got, tc.want) {
 				t.Errorf("obstacle %q, want %q", got, tc.want)
 			}
 		})

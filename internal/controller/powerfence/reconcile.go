@@ -82,6 +82,7 @@ func (c *Controller) reconcile(ctx context.Context, name string, p *progress) er
 	}
 
 	v := c.observe(nodeWithLease{cached, c.leases.RenewTime(name)}, p)
+	c.noteRenewingAfterOff(name, v, p)
 	c.waits.set(c.describeWait(cached, v, p))
 	if c.cfg.Clock.Now().Before(p.retryAt) && c.waits.get(name).LastError == "" {
 		c.waits.setError(name, p.lastError) // Another wait may have come in between.
@@ -109,6 +110,23 @@ func (c *Controller) reconcile(ctx context.Context, name string, p *progress) er
 	err = errAwaitsQuota
 	c.withinQuota(cached, string(next), func() { err = c.runStep(ctx, name, p) })
 	return err
+}
+
+// renewsAfterOff reports whether the machine was known to be off, and its node renews its Lease with no new boot ID.
+func (p *progress) renewsAfterOff(v view) bool { return v.renewing && !p.offSince.IsZero() }
+
+// noteRenewingAfterOff lets the fences of other nodes wait for this one, even if a user has removed its taint.
+func (c *Controller) noteRenewingAfterOff(node string, v view, p *progress) {
+	if p.renewsAfterOff(v) {
+		c.renewingAfterOff.Store(node, true)
+	} else {
+		c.renewingAfterOff.Delete(node)
+	}
+}
+
+func (c *Controller) isRenewingAfterOff(node string) bool {
+	_, renews := c.renewingAfterOff.Load(node)
+	return renews
 }
 
 // logWait logs what the fence of a node waits for, whenever that changes.

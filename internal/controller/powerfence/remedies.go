@@ -17,19 +17,6 @@ func howToProve(node string) string {
 
 func howToCorrect(node string) string { return correctEntry + "; then " + testCommand(node) }
 
-// Remedies takes the result of Obstacles, and says for each working node how to make its entry usable. A node that has
-// failed cannot be tested, and any other obstacle has its own advice.
-func (c *Controller) Remedies(obstacles map[string]string) map[string]string {
-	t := c.trust()
-	remedies := map[string]string{}
-	for name, why := range obstacles {
-		if node, err := c.nodes.Get(name); err == nil && c.isUp(node) && why == t.findObstacle(node) {
-			remedies[name] = t.remedyForEntry(node)
-		}
-	}
-	return remedies
-}
-
 func (t trust) remedyForEntry(node *v1.Node) string {
 	switch {
 	case len(t.methodsWith(node, failed)) > 0:

@@ -136,7 +136,7 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 	case next == stepEnd, next == stepUntaint, next == stepAbandon, next == stepStop:
 		reason = move.MachineNotReleased
 		wait.Message = "node " + node.Name + " still has the record or the taint of its power fence"
-	case v.renewing && !p.offSince.IsZero():
+	case p.renewsAfterOff(v):
 		reason = move.MachineUnidentified
 		wait.Message = "node " + node.Name + " was switched off and renews its Lease, but has not reported its boot ID; no other machine is switched off until it does"
 	case v.phase == phaseOn:
