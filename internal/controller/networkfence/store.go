@@ -9,12 +9,12 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/retry"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceaddress"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -111,8 +111,7 @@ func (s store) get(ctx context.Context) (*v1.ConfigMap, storedFences, error) {
 // update reads the fences, applies change, writes them if they differ, and returns them. After a conflict it calls change
 // again.
 func (s store) update(ctx context.Context, change func(storedFences, *metav1.ObjectMeta) error) (fences storedFences, err error) {
-	raced := func(err error) bool { return apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) }
-	err = retry.OnError(conflictBackoff, raced, func() (err error) {
+	err = retry.OnError(conflictBackoff, kube.IsRaced, func() (err error) {
 		var before *v1.ConfigMap
 		before, fences, err = s.get(ctx)
 		if err != nil || s.namespace == "" {
@@ -131,19 +130,11 @@ func (s store) update(ctx context.Context, change func(storedFences, *metav1.Obj
 			}
 			cm.Data[string(uid)] = string(value)
 		}
-		client := s.client.CoreV1().ConfigMaps(s.namespace)
-		switch {
-		case maps.Equal(cm.Data, before.Data) && maps.Equal(cm.Annotations, before.Annotations):
-			// Nothing has changed.
-		case cm.ResourceVersion == "":
-			_, err = client.Create(ctx, cm, metav1.CreateOptions{})
-		default:
-			_, err = client.Update(ctx, cm, metav1.UpdateOptions{})
+
+		if maps.Equal(cm.Data, before.Data) && maps.Equal(cm.Annotations, before.Annotations) {
+			return nil
 		}
-		if err != nil {
-			return fmt.Errorf("writing ConfigMap %s/%s: %w", s.namespace, s.name, err)
-		}
-		return nil
+		return kube.ConfigMap{Client: s.client.CoreV1().ConfigMaps(s.namespace), Namespace: s.namespace, Name: s.name}.Write(ctx, cm)
 	})
 	return fences, err
 }

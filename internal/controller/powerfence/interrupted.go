@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
@@ -40,7 +41,7 @@ func (c *Controller) finishInterruptedTests(ctx context.Context) {
 }
 
 func (c *Controller) finishInterruptedTest(ctx context.Context, key string, r result) {
-	done, err := finisher{c.proofs(), c.file.Load(), c.call}.finish(ctx, key, r)
+	done, err := finisher{c.cfg.Client, c.proofs(), c.file.Load(), c.call}.finish(ctx, key, r)
 	switch {
 	case err != nil && ctx.Err() == nil:
 		c.warnOfFile(ctx, EventTestUnfinished, fmt.Sprintf("The power test of node %s was interrupted, and a machine may still be off, retrying: %v", r.Node, err))
@@ -51,7 +52,8 @@ func (c *Controller) finishInterruptedTest(ctx context.Context, key string, r re
 
 // finisher ends interrupted tests, for the leader and for the next test.
 type finisher struct {
-	proofs configMap
+	client kubernetes.Interface
+	proofs kube.ConfigMap
 	file   *power.File
 	call   power.AgentFunc
 }
@@ -59,7 +61,7 @@ type finisher struct {
 // finish switches on what a test has left off, and describes what it has done. It does nothing if the result has changed.
 func (f finisher) finish(ctx context.Context, key string, r result) (done string, err error) {
 	unchanged := func(data map[string]string) bool { return parseResults(data)[key].encode() == r.encode() }
-	if data, err := f.proofs.read(ctx); err != nil || !unchanged(data) {
+	if data, err := f.proofs.Data(ctx); err != nil || !unchanged(data) {
 		return "", err
 	}
 
@@ -72,7 +74,7 @@ func (f finisher) finish(ctx context.Context, key string, r result) (done string
 	if ended == r {
 		return "", err
 	}
-	return done, errors.Join(err, f.proofs.update(ctx, func(data map[string]string) error {
+	return done, errors.Join(err, f.proofs.Update(ctx, func(data map[string]string) error {
 		if unchanged(data) {
 			data[key] = ended.encode()
 		}
@@ -82,7 +84,7 @@ func (f finisher) finish(ctx context.Context, key string, r result) (done string
 
 // switchOn starts the machine if it is off, and notes in r what that shows.
 func (f finisher) switchOn(ctx context.Context, key string, r *result) (done string, err error) {
-	node, err := readNode(ctx, f.proofs.client, r.Node)
+	node, err := readNode(ctx, f.client, r.Node)
 	if apierrors.IsNotFound(err) {
 		return "Its Node was deleted; if a machine is still off, start it yourself", nil
 	} else if err != nil {

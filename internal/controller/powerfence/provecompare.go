@@ -81,7 +81,7 @@ func (p Proof) hasFailedBefore(ctx context.Context, node *v1.Node, m power.Metho
 	if p.Namespace == "" {
 		return false, nil
 	}
-	data, err := p.proofs().read(ctx)
+	data, err := p.proofs().Data(ctx)
 	stored := parseResults(data)
 	return trust{results: stored, byPattern: stored.byPattern()}.testOf(node, m).Outcome == failed, err
 }

@@ -11,19 +11,20 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/util/retry"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 // resultRecorder keeps the stored result of one test current, so that its process may die at any moment.
 type resultRecorder struct {
-	proofs configMap
+	proofs kube.ConfigMap
 	key    string
 	result result
 	// offUntil is the time that begin has stored. A stored result with another time belongs to another test.
 	offUntil metav1.Time
 }
 
-func (p Proof) proofs() configMap { return configMap{p.Client, p.Namespace, ProofsConfigMap} }
+func (p Proof) proofs() kube.ConfigMap { return configMapIn(p.Client, p.Namespace, ProofsConfigMap) }
 
 func (p Proof) newRecorder(node *v1.Node, m power.Method) *resultRecorder {
 	r := &resultRecorder{
@@ -42,13 +43,13 @@ func (p Proof) finishInterrupted(ctx context.Context, f *power.File) error {
 		return nil
 	}
 
-	data, err := p.proofs().read(ctx)
+	data, err := p.proofs().Data(ctx)
 	for key, r := range parseResults(data) {
 		if !r.isInterrupted(time.Now()) {
 			continue
 		}
 
-		done, err := finisher{p.proofs(), f, callAgent}.finish(ctx, key, r)
+		done, err := finisher{p.Client, p.proofs(), f, callAgent}.finish(ctx, key, r)
 		if err != nil {
 			return fmt.Errorf("ending the interrupted test of node %s (key %s of %s): %w", r.Node, key, p.proofs(), err)
 		}
@@ -119,11 +120,11 @@ func (r *resultRecorder) end(ctx context.Context, testErr error) error {
 
 // write stores the result even after an interrupt, unless check fails. check may be nil.
 func (r *resultRecorder) write(ctx context.Context, check func(data map[string]string) error) error {
-	if r.proofs.namespace == "" {
+	if r.proofs.Namespace == "" {
 		return nil
 	}
 
-	return r.proofs.update(context.WithoutCancel(ctx), func(data map[string]string) error {
+	return r.proofs.Update(context.WithoutCancel(ctx), func(data map[string]string) error {
 		if check != nil {
 			if err := check(data); err != nil {
 				return err

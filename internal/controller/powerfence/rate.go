@@ -8,6 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
@@ -21,13 +22,13 @@ func offKey(node *v1.Node) string {
 	return fmt.Sprintf("%.200s_%s", node.Name, power.Digest(node.Status.NodeInfo.BootID))
 }
 
-func (c *Controller) offsStore() configMap {
-	return configMap{c.cfg.Client, c.cfg.Namespace, OffsConfigMap}
+func (c *Controller) offsStore() kube.ConfigMap {
+	return configMapIn(c.cfg.Client, c.cfg.Namespace, OffsConfigMap)
 }
 
 // syncOffs reads the power-offs from the API server, among them those of earlier leaders.
 func (c *Controller) syncOffs(ctx context.Context) error {
-	data, err := c.offsStore().read(ctx)
+	data, err := c.offsStore().Data(ctx)
 	if err == nil {
 		c.offs.SetStored(data, c.cfg.Clock.Now())
 	}
@@ -39,7 +40,7 @@ func (c *Controller) saveOffs(ctx context.Context) error {
 	if len(unsaved) == 0 || !c.cfg.IsLeader() {
 		return nil
 	}
-	return c.offsStore().update(ctx, func(data map[string]string) error {
+	return c.offsStore().Update(ctx, func(data map[string]string) error {
 		maps.Copy(data, unsaved)
 		budget.DropExpired(data, c.cfg.Clock.Now())
 		return nil

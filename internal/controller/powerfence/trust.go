@@ -11,6 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
@@ -171,13 +172,13 @@ func (t trust) findVeto(node *v1.Node) string {
 	return ""
 }
 
-func (c *Controller) proofs() configMap {
-	return configMap{c.cfg.Client, c.cfg.Namespace, ProofsConfigMap}
+func (c *Controller) proofs() kube.ConfigMap {
+	return configMapIn(c.cfg.Client, c.cfg.Namespace, ProofsConfigMap)
 }
 
 // syncResults reads the results of the tests from the API server.
 func (c *Controller) syncResults(ctx context.Context) error {
-	data, err := c.proofs().read(ctx)
+	data, err := c.proofs().Data(ctx)
 	if err != nil {
 		return err
 	}

@@ -261,13 +261,9 @@ func (f *Fencer) store(ctx context.Context) error {
 		return nil
 	}
 
-	client := f.cfg.Client.CoreV1().ConfigMaps(f.cfg.Namespace)
-	cm, err := client.Get(ctx, ConfigMap, metav1.GetOptions{})
-	missing := apierrors.IsNotFound(err)
-	if missing {
-		cm = &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: ConfigMap, Namespace: f.cfg.Namespace}}
-	} else if err != nil {
-		return fmt.Errorf("reading ConfigMap %s: %w", ConfigMap, err)
+	cm, err := f.configMap().Read(ctx)
+	if err != nil {
+		return err
 	}
 
 	// An entry that can no longer be derived may be all that is left of a fence, as when the Node was deleted with its hold.
@@ -278,14 +274,8 @@ func (f *Fencer) store(ctx context.Context) error {
 	}
 
 	if !maps.Equal(cm.Data, data) {
-		if missing {
-			cm.Data = data
-			_, err = client.Create(ctx, cm, metav1.CreateOptions{})
-		} else {
-			err = f.update(ctx, cm, data)
-		}
-		if err != nil {
-			return fmt.Errorf("writing ConfigMap %s: %w", ConfigMap, err)
+		if err := f.update(ctx, cm, data); err != nil {
+			return err
 		}
 	}
 
@@ -295,6 +285,10 @@ func (f *Fencer) store(ctx context.Context) error {
 	return nil
 }
 
+func (f *Fencer) configMap() kube.ConfigMap {
+	return kube.ConfigMap{Client: f.cfg.Client.CoreV1().ConfigMaps(f.cfg.Namespace), Name: ConfigMap}
+}
+
 // update replaces the data of the ConfigMap. In observe mode the admission policy admits only removals. After a denial,
 // the entries that have ended are therefore removed on their own, so that they do not keep volumes off a node that has no
 // old mounts.
@@ -302,8 +296,7 @@ func (f *Fencer) update(ctx context.Context, cm *v1.ConfigMap, data map[string]s
 	write := func(entries map[string]string) error {
 		changed := cm.DeepCopy()
 		changed.Data = entries
-		_, err := f.cfg.Client.CoreV1().ConfigMaps(f.cfg.Namespace).Update(ctx, changed, metav1.UpdateOptions{})
-		return err
+		return f.configMap().Write(ctx, changed)
 	}
 
 	err := write(data)

@@ -3,7 +3,6 @@ package holdstore
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -65,7 +65,7 @@ func (s *Store) Load(ctx context.Context) error {
 		return nil
 	}
 
-	cm, err := s.get(ctx)
+	cm, err := s.configMap().Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -156,21 +156,14 @@ func (s *Store) ProveWritable(ctx context.Context) error {
 }
 
 func (s *Store) write(ctx context.Context, data map[string]string) error {
-	cm, err := s.get(ctx)
+	cm, err := s.configMap().Read(ctx)
 	if err != nil {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	cm.Data = data
-	if cm.ResourceVersion == "" {
-		_, err = s.cfg.ConfigMaps.Create(ctx, cm, metav1.CreateOptions{})
-	} else {
-		_, err = s.cfg.ConfigMaps.Update(ctx, cm, metav1.UpdateOptions{})
-	}
-	if err != nil {
-		return fmt.Errorf("writing ConfigMap %s: %w", cm.Name, err)
+	if err := s.configMap().Write(ctx, cm); err != nil {
+		return err
 	}
 
 	s.stored = data
@@ -205,21 +198,6 @@ func (s *Store) exists(held volume.HeldVolume) bool {
 	return err == nil
 }
 
-// get reads the ConfigMap, whose data is then never nil. If there is none, it returns one without a resource version.
-func (s *Store) get(ctx context.Context) (*v1.ConfigMap, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-
-	name := ConfigMapName(s.cfg.Driver)
-	cm, err := s.cfg.ConfigMaps.Get(ctx, name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		cm = &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}
-	} else if err != nil {
-		return nil, fmt.Errorf("reading ConfigMap %s: %w", name, err)
-	}
-
-	if cm.Data == nil {
-		cm.Data = map[string]string{}
-	}
-	return cm, nil
+func (s *Store) configMap() kube.ConfigMap {
+	return kube.ConfigMap{Client: s.cfg.ConfigMaps, Name: ConfigMapName(s.cfg.Driver), Timeout: requestTimeout}
 }

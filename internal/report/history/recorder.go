@@ -2,17 +2,14 @@ package history
 
 import (
 	"context"
-	"fmt"
 	"reflect"
 	"time"
 
-	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -90,7 +87,7 @@ func (r *Recorder) load(ctx context.Context) error {
 		return nil
 	}
 
-	cm, err := r.get(ctx)
+	cm, err := r.configMap().Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -104,7 +101,7 @@ func (r *Recorder) load(ctx context.Context) error {
 }
 
 func (r *Recorder) store(ctx context.Context) error {
-	cm, err := r.get(ctx)
+	cm, err := r.configMap().Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -112,33 +109,14 @@ func (r *Recorder) store(ctx context.Context) error {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	if cm.ResourceVersion == "" {
-		_, err = r.cfg.ConfigMaps.Create(ctx, cm, metav1.CreateOptions{})
-	} else {
-		_, err = r.cfg.ConfigMaps.Update(ctx, cm, metav1.UpdateOptions{})
-	}
-	if err != nil {
-		return fmt.Errorf("writing ConfigMap %s: %w", cm.Name, err)
+	if err := r.configMap().Write(ctx, cm); err != nil {
+		return err
 	}
 
 	r.stored = r.outages
 	return nil
 }
 
-// get returns a ConfigMap without a resource version if there is none.
-func (r *Recorder) get(ctx context.Context) (*v1.ConfigMap, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-
-	name := ConfigMapName(r.cfg.Lease)
-	cm, err := r.cfg.ConfigMaps.Get(ctx, name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("reading ConfigMap %s: %w", name, err)
-	}
-	return cm, nil
+func (r *Recorder) configMap() kube.ConfigMap {
+	return kube.ConfigMap{Client: r.cfg.ConfigMaps, Name: ConfigMapName(r.cfg.Lease), Timeout: requestTimeout}
 }
