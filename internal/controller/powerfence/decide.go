@@ -1,5 +1,7 @@
 package powerfence
 
+import "github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+
 // step is what happens next to a node.
 type step string
 
@@ -25,7 +27,7 @@ const (
 // view is what is known of a node and its machine. It is the input of decide.
 type view struct {
 	// phase is that of the node's record, or "" if it has none.
-	phase phase
+	phase nodestate.PowerPhase
 	// wanted is true if the node does not respond, and a pod is freed once its machine is off.
 	wanted bool
 	// inMaintenance is true if a person may be rebooting or repairing the machine.
@@ -67,7 +69,7 @@ type view struct {
 
 // decide returns the next step. It is pure.
 func decide(v view) step {
-	offMayHitNewBoot := v.phase == phaseOff && v.uncertain
+	offMayHitNewBoot := v.phase == nodestate.PowerOff && v.uncertain
 
 	switch {
 	case v.survived:
@@ -75,7 +77,7 @@ func decide(v view) step {
 	case v.rebooted && offMayHitNewBoot:
 		// The record stays, so that the machine is started again if a late "off" hits the new boot.
 		return stepUntaint
-	case v.rebooted && v.phase != phaseSwitchingOff:
+	case v.rebooted && v.phase != nodestate.PowerSwitchingOff:
 		return stepEnd
 	case v.wanted && v.taintRemoved:
 		return stepPostpone
@@ -90,10 +92,10 @@ func decide(v view) step {
 		return stepOff
 	case v.phase == "", v.renewing:
 		return stepWait
-	case v.phase == phaseSwitchingOff && !v.abandoned:
+	case v.phase == nodestate.PowerSwitchingOff && !v.abandoned:
 		// The node needs no fence any more, but an "off" may still arrive. Without the record, the machine would stay off.
 		return stepWait
-	case v.phase == phaseSwitchingOff && v.responds:
+	case v.phase == nodestate.PowerSwitchingOff && v.responds:
 		return stepAbandon
 	default:
 		return decideReturn(v)
@@ -105,13 +107,13 @@ func decideReturn(v view) step {
 	switch {
 	case v.destroyed:
 		return stepDestroyed
-	case v.phase == phaseOn && v.startCheckDue && v.keptOff == "":
+	case v.phase == nodestate.PowerOn && v.startCheckDue && v.keptOff == "":
 		return stepRestart
-	case v.phase != phaseOn && v.evictionOverdue && v.mayEmpty():
+	case v.phase != nodestate.PowerOn && v.evictionOverdue && v.mayEmpty():
 		return stepDelete
-	case v.phase == phaseOff && v.hasTerminating:
+	case v.phase == nodestate.PowerOff && v.hasTerminating:
 		return stepFinish
-	case v.phase == phaseOn, v.uncertain, v.emptying:
+	case v.phase == nodestate.PowerOn, v.uncertain, v.emptying:
 		// A late "off" would undo the start, and a new boot could start a pod that is still bound to the node.
 		return stepWait
 	case v.keptOff != "":

@@ -4,6 +4,7 @@ import (
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 type powerMetrics struct {
@@ -38,7 +39,7 @@ func newMetrics(registry metrics.KubeRegistry) (*powerMetrics, error) {
 }
 
 func (c *Controller) updateGauges() {
-	counts := map[phase]float64{phaseSwitchingOff: 0, phaseOff: 0, phaseOn: 0}
+	counts := map[phase]float64{nodestate.PowerSwitchingOff: 0, nodestate.PowerOff: 0, nodestate.PowerOn: 0}
 	for _, node := range c.fencedNodes("") {
 		counts[recordOf(node).Phase]++
 	}

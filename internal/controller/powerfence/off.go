@@ -86,7 +86,7 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	}
 
 	// The write proves that the API server works and the Node is unchanged. The next leader resumes from it.
-	rec := fenceRecord{Phase: phaseSwitchingOff, BootID: node.Status.NodeInfo.BootID}
+	rec := nodestate.PowerRecord{Phase: nodestate.PowerSwitchingOff, BootID: node.Status.NodeInfo.BootID}
 	if _, err := c.writeRecord(ctx, node.Node, rec, withoutPowerTaint(node.Node)); err != nil {
 		return err
 	}
@@ -169,7 +169,7 @@ func (c *Controller) recordOff(ctx context.Context, before nodeWithLease, m powe
 	if node.UID != before.UID || boot != before.Status.NodeInfo.BootID {
 		// The machine has booted since the call, perhaps after a correct "off". Recording it as off would make its running
 		// look like a device that switches another machine. So the fence goes back to its first phase, for the new boot.
-		_, err := c.writeRecord(ctx, node.Node, fenceRecord{Phase: phaseSwitchingOff, BootID: boot}, node.Spec.Taints)
+		_, err := c.writeRecord(ctx, node.Node, nodestate.PowerRecord{Phase: nodestate.PowerSwitchingOff, BootID: boot}, node.Spec.Taints)
 		return err
 	}
 
@@ -194,7 +194,7 @@ func (c *Controller) recordOff(ctx context.Context, before nodeWithLease, m powe
 		taints = nodestate.WithFenceTaint(node.Node, boot, c.cfg.Clock.Now())
 	}
 
-	rec := fenceRecord{Phase: phaseOff, BootID: boot, RenewTime: metav1.NewMicroTime(node.renewTime), LastReport: lastReportOf(before.Node), StaysOff: staysOff}
+	rec := nodestate.PowerRecord{Phase: nodestate.PowerOff, BootID: boot, RenewTime: metav1.NewMicroTime(node.renewTime), LastReport: lastReportOf(before.Node), StaysOff: staysOff}
 	if _, err := c.writeRecord(ctx, node.Node, rec, taints); err != nil {
 		return err
 	}

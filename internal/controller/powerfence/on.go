@@ -72,11 +72,11 @@ func (c *Controller) switchOn(ctx context.Context, node *v1.Node, p *progress) e
 
 	// After a verified "off", the taint stays until a new boot reports. Only that shows that the old boot has ended.
 	rec := recordOf(live.Node)
-	if rec.Phase != phaseOff {
+	if rec.Phase != nodestate.PowerOff {
 		return c.endFence(ctx, live.Node)
 	}
 
-	rec.Phase = phaseOn
+	rec.Phase = nodestate.PowerOn
 	_, err = c.writeRecord(ctx, live.Node, rec, live.Spec.Taints)
 	return err
 }
@@ -120,10 +120,10 @@ func (c *Controller) abandonFence(ctx context.Context, node *v1.Node) error {
 	return c.endFence(ctx, live.Node)
 }
 
-// untaint removes the taint, and sets the record back to phaseSwitchingOff. That phase does not say that the machine is
+// untaint removes the taint, and sets the record back to nodestate.PowerSwitchingOff. That phase does not say that the machine is
 // off, and ends with switching it on.
 func (c *Controller) untaint(ctx context.Context, node *v1.Node) (*v1.Node, error) {
-	return c.writeRecord(ctx, node, fenceRecord{Phase: phaseSwitchingOff, BootID: recordOf(node).BootID}, withoutPowerTaint(node))
+	return c.writeRecord(ctx, node, nodestate.PowerRecord{Phase: nodestate.PowerSwitchingOff, BootID: recordOf(node).BootID}, withoutPowerTaint(node))
 }
 
 // callOn switches all devices on, because any of them may have been switched off. The last comes first: it
@@ -185,7 +185,7 @@ func (c *Controller) compareBeforeOn(ctx context.Context, node *v1.Node) (unansw
 // endFence removes the record and the taint. It does not wait for Ready, which may need a pod that the taint
 // keeps off the node.
 func (c *Controller) endFence(ctx context.Context, node *v1.Node) error {
-	if _, err := c.writeRecord(ctx, node, fenceRecord{}, withoutPowerTaint(node)); err != nil {
+	if _, err := c.writeRecord(ctx, node, nodestate.PowerRecord{}, withoutPowerTaint(node)); err != nil {
 		return err
 	}
 

@@ -199,7 +199,7 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 		p.taintedSince = now
 		p.deletionTried = false
 	}
-	if rec.Phase != phaseOn || p.startCheckedAt.IsZero() {
+	if rec.Phase != nodestate.PowerOn || p.startCheckedAt.IsZero() {
 		p.startCheckedAt = now
 	}
 
@@ -226,7 +226,7 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 
 	// The rest finds out whether the boot that was switched off still runs.
 	renewedSince := state.Heartbeat == nodestate.LeaseRenewed && !node.renewTime.Equal(rec.RenewTime.Time)
-	v.renewing = rec.wasOff() && !v.rebooted && renewedSince
+	v.renewing = rec.WasOff() && !v.rebooted && renewedSince
 	keepsRenewing := p.keepsRenewing(v.renewing, node.renewTime, now)
 
 	// A new boot writes its status together with its boot ID.
@@ -243,7 +243,7 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 	if keepsRenewing && p.offSince.IsZero() {
 		// Only the annotation shows that the machine was off, and a compromised kubelet can forge that. It must not be able to
 		// stop all fencing, so the machine counts as not yet switched off.
-		v.phase = phaseSwitchingOff
+		v.phase = nodestate.PowerSwitchingOff
 		v.renewing = false
 	}
 

@@ -25,34 +25,6 @@ const (
 	AnnotationReadOn = "ha-sidecar.io/power-read-on"
 )
 
-type phase string
-
-const (
-	// phaseSwitchingOff means that an "off" may have been sent.
-	phaseSwitchingOff phase = "SwitchingOff"
-	// phaseOff means that the machine was verified to be off.
-	phaseOff phase = "Off"
-	// phaseOn means that the machine was switched on again, and its new boot has not reported yet.
-	phaseOn phase = "On"
-)
-
-// fenceRecord is the value of AnnotationRecord.
-type fenceRecord struct {
-	Phase phase `json:"phase"`
-	// BootID is the boot that the fence ends.
-	BootID string `json:"bootID"`
-	// Time is when the record was written. It is for people, and makes each write a change.
-	Time metav1.MicroTime `json:"time"`
-	// RenewTime is that of the node's Lease once the machine was off.
-	RenewTime metav1.MicroTime `json:"renewTime,omitzero"`
-	// LastReport is the time of the kubelet's last status, if Ready was not Unknown yet when the machine was off.
-	LastReport *metav1.Time `json:"lastReport,omitempty"`
-	// StaysOff is true if the machine was found off, and so is not started.
-	StaysOff bool `json:"staysOff,omitempty"`
-	// Destroyed is true once the platform has reported that the machine can never run again.
-	Destroyed bool `json:"destroyed,omitempty"`
-}
-
 // lastReportOf returns when the kubelet last wrote the Ready condition, or nil if that is Unknown.
 func lastReportOf(node *v1.Node) *metav1.Time {
 	if nodestate.Reported(node).Unknown() {
@@ -67,22 +39,20 @@ func hasReportedSince(node *v1.Node, last *metav1.Time) bool {
 	return current != nil && !current.Equal(last)
 }
 
-// wasOff reports whether the machine was verified to be off, even if it is on again.
-func (r fenceRecord) wasOff() bool { return r.Phase == phaseOff || r.Phase == phaseOn }
-
 // recordOf reads a node's record. One that cannot be read only shows that an "off" may have been sent.
-func recordOf(node *v1.Node) (rec fenceRecord) {
-	if value, ok := node.Annotations[AnnotationRecord]; ok {
-		if err := json.Unmarshal([]byte(value), &rec); err != nil || !rec.wasOff() {
-			rec.Phase = phaseSwitchingOff
+func recordOf(node *v1.Node) nodestate.PowerRecord {
+	if metav1.HasAnnotation(node.ObjectMeta, AnnotationRecord) {
+		rec, ok := nodestate.PowerRecordOf(node)
+		if !ok || !rec.WasOff() {
+			rec.Phase = nodestate.PowerSwitchingOff
 		}
 		return rec
 	}
 	// A user has removed the record. The taint still names the boot that was switched off.
 	if boots := nodestate.FencedBoots(node); len(boots) > 0 {
-		return fenceRecord{Phase: phaseOff, BootID: boots[0]}
+		return nodestate.PowerRecord{Phase: nodestate.PowerOff, BootID: boots[0]}
 	}
-	return rec
+	return nodestate.PowerRecord{}
 }
 
 // isBeingFenced reports whether a node has a record or the taint.
@@ -104,7 +74,7 @@ type nodePatch struct {
 }
 
 // writeRecord sets a node's record and taints. A zero record is removed.
-func (c *Controller) writeRecord(ctx context.Context, node *v1.Node, rec fenceRecord, taints []v1.Taint) (*v1.Node, error) {
+func (c *Controller) writeRecord(ctx context.Context, node *v1.Node, rec nodestate.PowerRecord, taints []v1.Taint) (*v1.Node, error) {
 	if rec.Phase == "" {
 		return c.patchNode(ctx, node, AnnotationRecord, nil, taints)
 	}

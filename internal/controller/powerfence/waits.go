@@ -117,7 +117,7 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 		reason = move.PowerOff
 		wait.Message = machine + " is not verified to be off yet"
 		// Each attempt rewrites the record, so its time is not that of the first.
-		if state := nodestate.Reported(node); v.phase == phaseSwitchingOff && state.Unknown() {
+		if state := nodestate.Reported(node); v.phase == nodestate.PowerSwitchingOff && state.Unknown() {
 			wait.Since = move.Earlier(wait.Since, cmp.Or(c.dueAt(node), state.Since))
 		}
 	case next == stepRead:
@@ -139,7 +139,7 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 	case p.renewsAfterOff(v):
 		reason = move.MachineUnidentified
 		wait.Message = "node " + node.Name + " was switched off and renews its Lease, but has not reported its boot ID; no other machine is switched off until it does"
-	case v.phase == phaseOn:
+	case v.phase == nodestate.PowerOn:
 		reason = move.MachineBooting
 		wait.Message = machine + " was switched on, and has not reported a new boot"
 	case v.emptying:

@@ -1,7 +1,6 @@
 package hold
 
 import (
-	"encoding/json"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -43,30 +42,19 @@ func HasMovedPodsOff(node *v1.Node) bool {
 	return false
 }
 
-// machineRecord has the fields of the power fence's record that other controllers read. A kubelet can write that
-// record, so it does not show that the machine is off.
-type machineRecord struct {
-	Phase     string `json:"phase"`
-	BootID    string `json:"bootID"`
-	Destroyed bool   `json:"destroyed"`
-	StaysOff  bool   `json:"staysOff"`
-}
-
-func machineRecordOf(node *v1.Node) (record machineRecord) {
-	if json.Unmarshal([]byte(node.Annotations[volume.AnnotationPowerFence]), &record) != nil {
-		return machineRecord{}
-	}
-	return record
-}
-
 // IsDestroyed reports whether the power fence has recorded that the node's machine will not come back.
-func IsDestroyed(node *v1.Node) bool { return machineRecordOf(node).Destroyed }
+func IsDestroyed(node *v1.Node) bool {
+	record, ok := nodestate.PowerRecordOf(node)
+	return ok && record.Destroyed
+}
 
 // WasSwitchedOff reports whether the power fence has switched the node's machine off, or tries to. It is false for a
 // machine that was found off.
 func WasSwitchedOff(node *v1.Node) bool {
 	fenced := hasMachineFence(node) || nodestate.HasFenceTaint(node)
-	return fenced && !machineRecordOf(node).StaysOff
+	record, ok := nodestate.PowerRecordOf(node)
+	wasFoundOff := ok && record.StaysOff
+	return fenced && !wasFoundOff
 }
 
 // HasLostFenceTaint reports whether the power fence has verified the end of a node's boot, and its taint is gone.
@@ -75,8 +63,8 @@ func HasLostFenceTaint(node *v1.Node) bool {
 	if node == nil || nodestate.HasDeliberateOutOfService(node) {
 		return false
 	}
-	record := machineRecordOf(node)
-	return record.Phase == "Off" && record.BootID == node.Status.NodeInfo.BootID
+	record, ok := nodestate.PowerRecordOf(node)
+	return ok && record.Phase == nodestate.PowerOff && record.BootID == node.Status.NodeInfo.BootID
 }
 
 // ClusterOf returns the storage cluster of a volume, or "". The drivers of one storage cluster share its blocklist.
