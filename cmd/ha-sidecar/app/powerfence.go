@@ -10,6 +10,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/localdisks"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -24,7 +25,7 @@ var powerFence = &fenceKind{
 		return []permissions.Right{
 			{Resource: "configmaps", Verbs: "create", Namespace: permissions.OwnNamespace},
 			{Resource: "configmaps", Verbs: "get", Namespace: permissions.OwnNamespace, Name: powerfence.StopConfigMap},
-			{Resource: "configmaps", Verbs: "get update", Namespace: permissions.OwnNamespace, Name: powerfence.ProofsConfigMap},
+			{Resource: "configmaps", Verbs: "get update", Namespace: permissions.OwnNamespace, Name: powerproof.ConfigMapName},
 			{Resource: "configmaps", Verbs: "get update", Namespace: permissions.OwnNamespace, Name: powerfence.OffsConfigMap},
 		}
 	},

@@ -19,7 +19,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/powertest"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
@@ -67,7 +67,7 @@ func newPowerCommand() *cobra.Command {
 			}
 
 			node := strings.TrimPrefix(strings.ToLower(args[0]), "node/")
-			return powerfence.Proof{File: file, Node: node, Namespace: namespace, OwnNode: os.Getenv(envNodeName), Client: clients.Work, Out: cmd.OutOrStdout(), Reboot: reboot, DryRun: dryRun}.Run(ctx)
+			return powertest.Test{File: file, Node: node, Namespace: namespace, OwnNode: os.Getenv(envNodeName), Client: clients.Work, Out: cmd.OutOrStdout(), Reboot: reboot, DryRun: dryRun}.Run(ctx)
 		},
 	}
 	test.Flags().StringVar(&file, "power-config", "", "file with the nodes' power devices")

@@ -22,7 +22,7 @@ const bootWitnesses = 4
 
 // readEndOfBlackout returns when at least half of the working nodes have booted, if they did so recently and after a
 // failed node's last renewal. Otherwise it returns zero.
-func (c *Controller) readEndOfBlackout(ctx context.Context, failed nodeWithLease) (time.Time, error) {
+func (c *Controller) readEndOfBlackout(ctx context.Context, failed nodestate.NodeWithLease) (time.Time, error) {
 	working := slices.DeleteFunc(c.listNodes(), func(node *v1.Node) bool { return !c.isUp(node) })
 	witnesses := min(bootWitnesses, len(working))
 	now := c.cfg.Clock.Now()
@@ -37,7 +37,7 @@ func (c *Controller) readEndOfBlackout(ctx context.Context, failed nodeWithLease
 
 		// By a clock that is ahead, pods that have run for long would seem to have started after the failure.
 		ahead := max(0, c.leases.RenewTime(witness).Sub(now))
-		if at := nodestate.BootSince(pods, failed.renewTime.Add(ahead)).Add(-ahead); now.Sub(at) < bootsWithin {
+		if at := nodestate.BootSince(pods, failed.RenewTime.Add(ahead)).Add(-ahead); now.Sub(at) < bootsWithin {
 			boots = append(boots, at)
 		}
 	}

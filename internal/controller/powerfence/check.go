@@ -18,6 +18,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 const (
@@ -103,7 +105,7 @@ func (c *Controller) newBootChecker() func(context.Context) {
 		byBoot := map[string]*v1.Node{}
 		for _, node := range c.listNodes() {
 			if c.isRunning(node.Name) {
-				byBoot[node.Name+bootOf(node)] = node
+				byBoot[node.Name+powerproof.BootOf(node)] = node
 			}
 		}
 		return byBoot
@@ -115,7 +117,7 @@ func (c *Controller) newBootChecker() func(context.Context) {
 		current := running()
 		for boot, node := range current {
 			last := c.findings.get(node.Name)
-			checked := last.boot == bootOf(node) && last.state != deviceUnchecked
+			checked := last.boot == powerproof.BootOf(node) && last.state != deviceUnchecked
 			if known[boot] == nil && !checked {
 				due = append(due, node)
 			}
@@ -172,9 +174,9 @@ func (c *Controller) checkNodes(ctx context.Context, nodes []*v1.Node) map[devic
 	group.SetLimit(statusCalls)
 	for _, node := range nodes {
 		group.Go(func() error {
-			found := finding{boot: bootOf(node)}
+			found := finding{boot: powerproof.BootOf(node)}
 			devices := f.DevicesOf(node)
-			obstacle := findDeviceObstacle(f, node, sharers)
+			obstacle := f.FindObstacle(node, sharers)
 			switch {
 			case len(devices) == 0:
 				found.state = deviceMissing
@@ -295,7 +297,7 @@ func (c *Controller) annotateReadsOff(ctx context.Context, name string, device *
 
 func (c *Controller) annotate(ctx context.Context, name, key string, value *string) {
 	err := retry.OnError(retry.DefaultBackoff, func(err error) bool { return !apierrors.IsNotFound(err) }, func() error {
-		node, err := readNode(ctx, c.cfg.Client, name)
+		node, err := nodestate.ReadNode(ctx, c.cfg.Client, name)
 		if err == nil {
 			_, err = c.patchNode(ctx, node.Node, key, value, node.Spec.Taints)
 		}

@@ -61,7 +61,7 @@ type Config struct {
 	ReconnectTimeout time.Duration
 	// Evidence is optional.
 	Evidence Evidence
-	// Namespace holds StopConfigMap, ProofsConfigMap and OffsConfigMap.
+	// Namespace holds StopConfigMap, powerproof.ConfigMapName and OffsConfigMap.
 	Namespace string
 	// NodeName is the node of this process, if it has one.
 	NodeName string

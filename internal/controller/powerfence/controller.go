@@ -25,6 +25,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/controlplane"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
@@ -36,7 +37,7 @@ const (
 	// tick is how often the nodes that need a fence, or have one, are reconciled from the caches.
 	tick = 500 * time.Millisecond
 	// reloadInterval is how often Config.File and the ConfigMaps are read.
-	reloadInterval = 10 * time.Second
+	reloadInterval = powerproof.ReadInterval
 	// Backoff of a failed step.
 	retryMin = time.Second
 	retryMax = 30 * time.Second
@@ -69,10 +70,10 @@ type Controller struct {
 	fileChanged chan struct{}
 	// fileError is why the present content of Config.File is refused, or nil.
 	fileError atomic.Pointer[string]
-	// stopped, results and offs are the content of StopConfigMap, ProofsConfigMap and OffsConfigMap at the last read. syncing
+	// stopped, results and offs are the content of StopConfigMap, powerproof.ConfigMapName and OffsConfigMap at the last read. syncing
 	// is held during that read.
 	stopped atomic.Bool
-	results atomic.Pointer[results]
+	results atomic.Pointer[powerproof.Results]
 	offs    budget.Offs
 	syncing *semaphore.Weighted
 	// checkedOnce is true once this process has checked the devices of all running nodes.
@@ -152,7 +153,7 @@ func New(cfg Config) (*Controller, error) {
 		return nil
 	})
 	c.controlPlanePods, errs[4] = kube.NewIndex(pods, "powerfence/control-plane", controlplane.IndexPod)
-	c.nodesByIdentifier, errs[5] = kube.NewIndex(nodes.Informer(), "powerfence/identifier", identifiersOf)
+	c.nodesByIdentifier, errs[5] = kube.NewIndex(nodes.Informer(), "powerfence/identifier", powerproof.IdentifiersOf)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("powerfence: %w", err)
 	}

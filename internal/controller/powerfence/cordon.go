@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -24,14 +25,14 @@ func (c *Controller) isInMaintenance(node *v1.Node) bool {
 
 // wasStoppedForRemoval reports whether the machine of a node that is being removed reads off, and has read on in this
 // boot. Autoscalers do not always cordon a node before they stop it.
-func (c *Controller) wasStoppedForRemoval(node nodeWithLease, m power.Method) bool {
-	readsOff := c.readings.get(sinceLastRenewal{node.Name, node.renewTime}).isOff && c.findings.readOn(node.Node, m)
+func (c *Controller) wasStoppedForRemoval(node nodestate.NodeWithLease, m power.Method) bool {
+	readsOff := c.readings.get(sinceLastRenewal{node.Name, node.RenewTime}).isOff && c.findings.readOn(node.Node, m)
 	return readsOff && nodestate.IsBeingRemoved(node.Node) && !isBeingFenced(node.Node)
 }
 
 // readPower taints a node in maintenance once its machine reads off. It switches nothing, because a person may be working
 // on the machine.
-func (c *Controller) readPower(ctx context.Context, node nodeWithLease, p *progress) error {
+func (c *Controller) readPower(ctx context.Context, node nodestate.NodeWithLease, p *progress) error {
 	p.retryAt = c.cfg.Clock.Now().Add(readInterval)
 	if allowed, err := c.mayFence(ctx, node, c.findObstacle); !allowed || err != nil {
 		return err
@@ -41,7 +42,7 @@ func (c *Controller) readPower(ctx context.Context, node nodeWithLease, p *progr
 	// is not known to work could thus free the volumes of a running node.
 	t := c.trust()
 	methods := slices.DeleteFunc(t.usable(node.Node), func(m power.Method) bool {
-		return t.resultOf(node.Node, m).Outcome != passed && !c.findings.readOn(node.Node, m)
+		return t.resultOf(node.Node, m).Outcome != powerproof.Passed && !c.findings.readOn(node.Node, m)
 	})
 	if len(methods) == 0 {
 		c.waits.setError(node.Name, "its power device has neither passed a power test nor read this boot as on")

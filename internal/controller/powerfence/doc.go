@@ -15,6 +15,6 @@
 // keeps running after its machine was reported off, all power fencing stops (stop.go).
 //
 // internal/fence/power has the power file, and the methods by which it switches each machine. A method is proven once it
-// is known to switch the node's own machine. Either its built-in agent names that machine (identify.go, compare.go), or
-// it has passed ha-sidecar power test (prove.go).
+// is known to switch the node's own machine. Either its built-in agent names that machine (identify.go), or
+// it has passed ha-sidecar power test. internal/fence/powerproof has that evidence, and trust.go applies it.
 package powerfence

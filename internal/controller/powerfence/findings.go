@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 )
 
 // finding is the result of checking the devices of a node.
@@ -27,11 +28,6 @@ type finding struct {
 
 // isVetoed reports whether the devices have answered, and a report rules one out.
 func (f finding) isVetoed() bool { return f.state == deviceRefused && len(f.readOn) > 0 }
-
-// bootOf changes whenever the node may be on another machine, or have other devices.
-func bootOf(node *v1.Node) string {
-	return string(node.UID) + "\n" + node.Spec.ProviderID + "\n" + node.Status.NodeInfo.BootID
-}
 
 // findings has the last finding of each node.
 type findings struct {
@@ -94,5 +90,5 @@ func (f *findings) nodesIn(states ...deviceState) (nodes []string) {
 func (f *findings) readOn(node *v1.Node, m power.Method) bool {
 	found := f.get(node.Name)
 	hasNotReadOn := func(d power.Device) bool { return !slices.ContainsFunc(found.readOn, d.Equal) }
-	return found.boot == bootOf(node) && !slices.ContainsFunc(m, hasNotReadOn)
+	return found.boot == powerproof.BootOf(node) && !slices.ContainsFunc(m, hasNotReadOn)
 }

@@ -11,6 +11,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 )
 
 // identifyAndCall has a built-in agent name its machine before the call of a check.
@@ -36,12 +37,12 @@ func (c *Controller) compareAgain(ctx context.Context, t trust, node *v1.Node, m
 	}
 
 	now := t.resultOf(node, m)
-	if now.isVeto() {
+	if now.IsVeto() {
 		c.findings.noteVeto(node.Name)
 	}
 
-	stillUnproven := before.Outcome == unproven && now.Outcome == unproven && t.testNeeded() == ""
-	if now.Outcome == passed || stillUnproven {
+	stillUnproven := before.Outcome == powerproof.Unproven && now.Outcome == powerproof.Unproven && t.testNeeded() == ""
+	if now.Outcome == powerproof.Passed || stillUnproven {
 		return nil
 	}
 	return fmt.Errorf("the node's entry in --power-config is not used: %s", now.Reason)
@@ -72,7 +73,9 @@ func (c *Controller) identifyDown(ctx context.Context, name string) {
 	if err != nil || recordOf(node).Destroyed {
 		return
 	}
-	c.withinQuota(node, "identify", func() { c.identify(ctx, node, c.trust().methodsWith(node, unproven, wrongMachine, notPermitted)) })
+	c.withinQuota(node, "identify", func() {
+		c.identify(ctx, node, c.trust().methodsWith(node, powerproof.Unproven, powerproof.WrongMachine, powerproof.NotPermitted))
+	})
 }
 
 // identify has the built-in agents among the methods name their machines. It returns an error for each target that

@@ -39,7 +39,7 @@ func newMetrics(registry metrics.KubeRegistry) (*powerMetrics, error) {
 }
 
 func (c *Controller) updateGauges() {
-	counts := map[phase]float64{nodestate.PowerSwitchingOff: 0, nodestate.PowerOff: 0, nodestate.PowerOn: 0}
+	counts := map[nodestate.PowerPhase]float64{nodestate.PowerSwitchingOff: 0, nodestate.PowerOff: 0, nodestate.PowerOn: 0}
 	for _, node := range c.fencedNodes("") {
 		counts[recordOf(node).Phase]++
 	}

@@ -1,38 +1,12 @@
 package powerfence
 
 import (
-	"context"
-	"fmt"
 	"slices"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
-
-// nodeWithLease is a Node and the renewTime of its Lease, which is zero if it has none.
-type nodeWithLease struct {
-	*v1.Node
-	renewTime time.Time
-}
-
-// readNode reads a Node and its Lease from the API server.
-func readNode(ctx context.Context, client kubernetes.Interface, name string) (nodeWithLease, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	node, err := client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
-	if err != nil {
-		return nodeWithLease{}, fmt.Errorf("reading node %s: %w", name, err)
-	}
-	renewTime, err := nodestate.ReadRenewTime(ctx, client, name)
-	if err != nil {
-		return nodeWithLease{}, err
-	}
-	return nodeWithLease{node, renewTime}, nil
-}
 
 func (c *Controller) stateOf(node *v1.Node) nodestate.State {
 	return nodestate.ReportedWith(node, nodestate.Signs{Overdue: c.isOverdue(node.Name)})

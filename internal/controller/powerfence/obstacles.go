@@ -45,7 +45,7 @@ func (c *Controller) Obstacles(names []string) (obstacles, remedies map[string]s
 			continue
 		}
 
-		why := cmp.Or(general, findDeviceObstacle(t.file, node, sharers))
+		why := cmp.Or(general, t.file.FindObstacle(node, sharers))
 
 		// These concern switching a machine off. The power of a node in maintenance is only read.
 		if !c.isInMaintenance(node) {
@@ -85,7 +85,7 @@ func (c *Controller) findObstacle(node *v1.Node) string {
 func (c *Controller) findReadObstacle(node *v1.Node) string {
 	nodes := c.listNodes()
 	f := c.file.Load()
-	return cmp.Or(c.findGeneralObstacle(nodes), findDeviceObstacle(f, node, f.FindSharers(nodes)))
+	return cmp.Or(c.findGeneralObstacle(nodes), f.FindObstacle(node, f.FindSharers(nodes)))
 }
 
 // harmFinder returns a function that describes what else would be lost with a machine, or returns "".
@@ -100,7 +100,7 @@ func (c *Controller) harmFinder(f *power.File, nodes []*v1.Node) func(*v1.Node) 
 		why := plane.WhyNeeded(node.Name)
 		if why == "" && f.ErasesDisks(node) {
 			csiNode, _ := c.csiNodes.Get(node.Name) // nil if it is missing
-			return describeLoss(node, data().Describe(node, csiNode))
+			return power.DescribeLoss(node, data().Describe(node, csiNode))
 		}
 		return why
 	}
@@ -126,21 +126,6 @@ func (c *Controller) findGeneralObstacle(nodes []*v1.Node) string {
 		}
 	}
 
-	return ""
-}
-
-// findDeviceObstacle returns why the power file gives a node no device that can be used, or "". sharers is the result of
-// findSharers.
-func findDeviceObstacle(f *power.File, node *v1.Node, sharers map[string]string) string {
-	switch boot := node.Status.NodeInfo.BootID; {
-	case len(f.DevicesOf(node)) == 0:
-		return "no entry of --power-config has its name or matches its provider ID"
-	case sharers[node.Name] != "":
-		// The device can be only one node's, so it may switch off the other.
-		return "it has the same power device as node " + sharers[node.Name] + "; correct --power-config, or delete the Node that no longer exists"
-	case !nodestate.FitsFenceTaint(boot):
-		return "its Node has no boot ID by which a new boot could be recognized"
-	}
 	return ""
 }
 

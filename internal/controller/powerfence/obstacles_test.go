@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kubecache"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -156,7 +157,7 @@ func TestNodeIsWantedOnlyOnceItsLeaseIsOverdue(t *testing.T) {
 		node := newNode("n0")
 		node.Status.Conditions = ready(v1.ConditionUnknown)
 
-		wanted := must(New(cfg)).isWanted(nodeWithLease{Node: node, renewTime: time.Now()}, false)
+		wanted := must(New(cfg)).isWanted(nodestate.NodeWithLease{Node: node, RenewTime: time.Now()}, false)
 		if wanted != (len(overdue) > 0) {
 			t.Errorf("with %v overdue, n0 is wanted: %t", overdue, wanted)
 		}

@@ -22,7 +22,7 @@ import (
 const offProvesFor = 5 * time.Second
 
 // mayFence makes the last checks before a node's devices are called, with live reads.
-func (c *Controller) mayFence(ctx context.Context, node nodeWithLease, findObstacle func(*v1.Node) string) (bool, error) {
+func (c *Controller) mayFence(ctx context.Context, node nodestate.NodeWithLease, findObstacle func(*v1.Node) string) (bool, error) {
 	// The plan and the obstacles come from the cache. If the Node has changed since, a user may just have paused or
 	// cordoned it.
 	if cached, _ := c.nodes.Get(node.Name); cached == nil || cached.ResourceVersion != node.ResourceVersion {
@@ -50,7 +50,7 @@ func (c *Controller) mayFence(ctx context.Context, node nodeWithLease, findObsta
 
 // switchOff switches a machine off, and taints its node. It tries only one method, so that each call follows a check that
 // the node still counts as failed.
-func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progress) error {
+func (c *Controller) switchOff(ctx context.Context, node nodestate.NodeWithLease, p *progress) error {
 	if allowed, err := c.mayFence(ctx, node, c.findObstacle); !allowed || err != nil {
 		return err
 	}
@@ -106,11 +106,11 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	}
 
 	// A machine that had read as off before this call may have been stopped on purpose, so it stays off.
-	return c.taint(ctx, node, m, p, c.readings.get(sinceLastRenewal{node.Name, node.renewTime}).isOff)
+	return c.taint(ctx, node, m, p, c.readings.get(sinceLastRenewal{node.Name, node.RenewTime}).isOff)
 }
 
 // chooseMethod returns the method to try next, or nil if the machine may not be switched off after all.
-func (c *Controller) chooseMethod(ctx context.Context, t trust, node nodeWithLease, p *progress) (power.Method, error) {
+func (c *Controller) chooseMethod(ctx context.Context, t trust, node nodestate.NodeWithLease, p *progress) (power.Method, error) {
 	methods := t.usable(node.Node)
 	if len(methods) == 0 {
 		return nil, nil
@@ -129,7 +129,7 @@ func (c *Controller) chooseMethod(ctx context.Context, t trust, node nodeWithLea
 
 	// A hypervisor's HA may have recovered the machine while its host did not answer.
 	if report, _ := c.reports.get(m[0]); report.UptimeSeconds > 0 {
-		c.readings.noteStart(sinceLastRenewal{node.Name, node.renewTime}, c.cfg.Clock.Now().Add(-time.Duration(report.UptimeSeconds)*time.Second))
+		c.readings.noteStart(sinceLastRenewal{node.Name, node.RenewTime}, c.cfg.Clock.Now().Add(-time.Duration(report.UptimeSeconds)*time.Second))
 	}
 	if !isBeingFenced(node.Node) && c.cfg.Clock.Now().Before(c.bootEndsAt(node.Node)) {
 		klog.FromContext(ctx).V(4).Info("Not switching the machine off yet, because it has just started", "node", node.Name)
@@ -145,7 +145,7 @@ func (c *Controller) chooseMethod(ctx context.Context, t trust, node nodeWithLea
 }
 
 // taint records that a machine is off, and taints its node. It must follow at once on the device's answer.
-func (c *Controller) taint(ctx context.Context, node nodeWithLease, m power.Method, p *progress, staysOff bool) error {
+func (c *Controller) taint(ctx context.Context, node nodestate.NodeWithLease, m power.Method, p *progress, staysOff bool) error {
 	p.offSince = c.cfg.Clock.Now()
 	p.taintedSince = p.offSince
 	c.offs.NoteVerified(offKey(node.Node), p.offSince)
@@ -159,8 +159,8 @@ func (c *Controller) taint(ctx context.Context, node nodeWithLease, m power.Meth
 
 // recordOff taints a node whose device reports it as off. before is the node as it was before that call. A node that
 // has responded during the call is not tainted, because the device may have switched off another machine.
-func (c *Controller) recordOff(ctx context.Context, before nodeWithLease, m power.Method, staysOff bool) error {
-	node, err := readNode(ctx, c.cfg.Client, before.Name)
+func (c *Controller) recordOff(ctx context.Context, before nodestate.NodeWithLease, m power.Method, staysOff bool) error {
+	node, err := nodestate.ReadNode(ctx, c.cfg.Client, before.Name)
 	if err != nil {
 		return err
 	}
@@ -173,7 +173,7 @@ func (c *Controller) recordOff(ctx context.Context, before nodeWithLease, m powe
 		return err
 	}
 
-	silent := node.renewTime.Equal(before.renewTime) && !hasReportedSince(node.Node, lastReportOf(before.Node))
+	silent := node.RenewTime.Equal(before.RenewTime) && !hasReportedSince(node.Node, lastReportOf(before.Node))
 	taints := node.Spec.Taints
 
 	consequence := "Its pods are moved, and then it is switched on"
@@ -194,7 +194,7 @@ func (c *Controller) recordOff(ctx context.Context, before nodeWithLease, m powe
 		taints = nodestate.WithFenceTaint(node.Node, boot, c.cfg.Clock.Now())
 	}
 
-	rec := nodestate.PowerRecord{Phase: nodestate.PowerOff, BootID: boot, RenewTime: metav1.NewMicroTime(node.renewTime), LastReport: lastReportOf(before.Node), StaysOff: staysOff}
+	rec := nodestate.PowerRecord{Phase: nodestate.PowerOff, BootID: boot, RenewTime: metav1.NewMicroTime(node.RenewTime), LastReport: lastReportOf(before.Node), StaysOff: staysOff}
 	if _, err := c.writeRecord(ctx, node.Node, rec, taints); err != nil {
 		return err
 	}

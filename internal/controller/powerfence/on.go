@@ -65,7 +65,7 @@ func (c *Controller) switchOn(ctx context.Context, node *v1.Node, p *progress) e
 	// A node that has responded during its "off" has no taint, and seems to fail again while its machine boots.
 	c.readings.noteStart(c.silenceOf(node.Name), c.cfg.Clock.Now())
 
-	live, err := readNode(ctx, c.cfg.Client, node.Name)
+	live, err := nodestate.ReadNode(ctx, c.cfg.Client, node.Name)
 	if err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func (c *Controller) retryStart(ctx context.Context, node *v1.Node, p *progress)
 		return nil
 	}
 
-	live, err := readNode(ctx, c.cfg.Client, node.Name)
+	live, err := nodestate.ReadNode(ctx, c.cfg.Client, node.Name)
 	if err != nil || c.whyKeptOff(live.Node) != "" {
 		return err
 	}
@@ -113,7 +113,7 @@ func (c *Controller) abandonFence(ctx context.Context, node *v1.Node) error {
 		}
 	}
 
-	live, err := readNode(ctx, c.cfg.Client, node.Name)
+	live, err := nodestate.ReadNode(ctx, c.cfg.Client, node.Name)
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (c *Controller) callOn(ctx context.Context, node *v1.Node) (started bool, _
 		}
 		// The last call may have taken a minute, in which a user may have asked for the machine to stay off.
 		if i < len(devices)-1 {
-			live, err := readNode(ctx, c.cfg.Client, node.Name)
+			live, err := nodestate.ReadNode(ctx, c.cfg.Client, node.Name)
 			if err != nil {
 				return false, err
 			}
@@ -172,7 +172,7 @@ func (c *Controller) compareBeforeOn(ctx context.Context, node *v1.Node) (unansw
 	}
 
 	unanswered = c.identify(ctx, node, t.startable(node))
-	live, err := readNode(ctx, c.cfg.Client, node.Name) // the agents may have taken a minute
+	live, err := nodestate.ReadNode(ctx, c.cfg.Client, node.Name) // the agents may have taken a minute
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ func offKey(node *v1.Node) string {
 }
 
 func (c *Controller) offsStore() kube.ConfigMap {
-	return configMapIn(c.cfg.Client, c.cfg.Namespace, OffsConfigMap)
+	return kube.ConfigMap{Client: c.cfg.Client.CoreV1().ConfigMaps(c.cfg.Namespace), Namespace: c.cfg.Namespace, Name: OffsConfigMap, Timeout: requestTimeout}
 }
 
 // syncOffs reads the power-offs from the API server, among them those of earlier leaders.

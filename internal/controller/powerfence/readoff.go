@@ -16,6 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
@@ -145,7 +146,7 @@ func (c *Controller) getUnfenced(name string) *v1.Node {
 }
 
 // verifyReadOff taints a node whose machine still reads off. It sends no "off", which might hit a new boot.
-func (c *Controller) verifyReadOff(ctx context.Context, node nodeWithLease, p *progress) error {
+func (c *Controller) verifyReadOff(ctx context.Context, node nodestate.NodeWithLease, p *progress) error {
 	if allowed, err := c.mayFence(ctx, node, c.findReadObstacle); !allowed || err != nil {
 		return err
 	}
@@ -159,8 +160,8 @@ func (c *Controller) verifyReadOff(ctx context.Context, node nodeWithLease, p *p
 	m := methods[p.attempts%len(methods)]
 	if err := c.verifyOwnOff(ctx, t, node.Node, m); err != nil {
 		p.attempts++
-		c.readings.note(sinceLastRenewal{node.Name, node.renewTime}, err, c.cfg.Clock.Now())
-		c.cfg.Evidence.NoteReadsOff(node.Name, node.renewTime, false) // so that it can be switched off instead
+		c.readings.note(sinceLastRenewal{node.Name, node.RenewTime}, err, c.cfg.Clock.Now())
+		c.cfg.Evidence.NoteReadsOff(node.Name, node.RenewTime, false) // so that it can be switched off instead
 		return fmt.Errorf("verifying that the machine is off: %w", err)
 	}
 
@@ -177,18 +178,9 @@ func (c *Controller) readers(t trust, node *v1.Node) []power.Method {
 		return nil
 	}
 
-	return slices.DeleteFunc(t.forReading().methodsWith(node, passed), func(m power.Method) bool {
-		return !c.findings.readOn(node, m) && !hasStoredReadOn(node, m)
+	return slices.DeleteFunc(t.forReading().methodsWith(node, powerproof.Passed), func(m power.Method) bool {
+		return !c.findings.readOn(node, m) && !powerproof.HasStoredReadOn(node, m)
 	})
-}
-
-// hasStoredReadOn reports whether some leader has recorded that a proven method read this boot as on.
-func hasStoredReadOn(node *v1.Node, m power.Method) bool {
-	return slices.Contains(strings.Fields(node.Annotations[AnnotationReadOn]), readOnKey(node, m))
-}
-
-func readOnKey(node *v1.Node, m power.Method) string {
-	return power.Digest(bootOf(node) + "\n" + m.Target())
 }
 
 // storeReadOn records the readers of each node on its Node. The next leader needs them if this one loses power together
@@ -198,10 +190,10 @@ func (c *Controller) storeReadOn(ctx context.Context) {
 	for _, node := range c.listNodes() {
 		var keys []string
 		for _, m := range c.readers(t, node) {
-			keys = append(keys, readOnKey(node, m))
+			keys = append(keys, powerproof.ReadOnKey(node, m))
 		}
-		if value := strings.Join(keys, " "); value != "" && value != node.Annotations[AnnotationReadOn] {
-			c.annotate(ctx, node.Name, AnnotationReadOn, &value)
+		if value := strings.Join(keys, " "); value != "" && value != node.Annotations[powerproof.AnnotationReadOn] {
+			c.annotate(ctx, node.Name, powerproof.AnnotationReadOn, &value)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
@@ -125,7 +126,7 @@ func (c *Controller) readBeforeReboots(ctx context.Context) {
 		if node == nil {
 			continue
 		}
-		if proven := t.methodsWith(node, passed); len(proven) > 0 {
+		if proven := t.methodsWith(node, powerproof.Passed); len(proven) > 0 {
 			read := func() {
 				result := c.call.VerifyOff(ctx, proven[0], nil)
 				c.readings.note(s, result, c.cfg.Clock.Now())
@@ -137,7 +138,7 @@ func (c *Controller) readBeforeReboots(ctx context.Context) {
 
 // readAgain reports whether a machine is still to be switched off. It reads the power first where that matters, since the
 // last reading may be a minute old.
-func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m power.Method, p *progress) (bool, error) {
+func (c *Controller) readAgain(ctx context.Context, node nodestate.NodeWithLease, m power.Method, p *progress) (bool, error) {
 	if isBeingFenced(node.Node) {
 		return true, nil
 	}
@@ -148,7 +149,7 @@ func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m power.
 	}
 
 	// Under a quota, the last reading may have missed a shutdown, after which the machine must stay off.
-	s := sinceLastRenewal{node.Name, node.renewTime}
+	s := sinceLastRenewal{node.Name, node.RenewTime}
 	restsOnReading := slices.Contains(c.cfg.Planner.NodesWithOrder(plan.RebootMachine), node.Name) || c.readings.get(s).isOff || m[0].HasQuota()
 
 	switch {
@@ -180,7 +181,7 @@ func (c *Controller) listReboots() []string {
 			return true
 		}
 		t := c.trust()
-		return !t.file.PowerOn || len(t.methodsWith(node, passed)) == 0
+		return !t.file.PowerOn || len(t.methodsWith(node, powerproof.Passed)) == 0
 	})
 	return due[:min(1, len(due))]
 }

@@ -33,8 +33,6 @@ const (
 	// abandonAfter is how long a fence that is no longer wanted is kept after its "off" could last have taken effect. If
 	// the "off" did stop the machine, the node has stopped responding by then.
 	abandonAfter = time.Minute
-	// bootReportedWithin is how long a new boot may renew the Lease before it reports its boot ID.
-	bootReportedWithin = 30 * time.Second
 )
 
 // errAwaitsQuota means that a step has not run, to stay within the platform's API quota. It does not count as a
@@ -81,7 +79,7 @@ func (c *Controller) reconcile(ctx context.Context, name string, p *progress) er
 		return nil //nolint:nilerr // it was deleted, which destroyed.go handles
 	}
 
-	v := c.observe(nodeWithLease{cached, c.leases.RenewTime(name)}, p)
+	v := c.observe(nodestate.NodeWithLease{Node: cached, RenewTime: c.leases.RenewTime(name)}, p)
 	c.noteRenewingAfterOff(name, v, p)
 	c.waits.set(c.describeWait(cached, v, p))
 	if c.cfg.Clock.Now().Before(p.retryAt) && c.waits.get(name).LastError == "" {
@@ -144,7 +142,7 @@ func (p *progress) logWait(ctx context.Context, wait status.Wait) {
 
 // runStep reads the node from the API server, decides again, and takes that step.
 func (c *Controller) runStep(ctx context.Context, name string, p *progress) error {
-	node, err := readNode(ctx, c.cfg.Client, name)
+	node, err := nodestate.ReadNode(ctx, c.cfg.Client, name)
 	if err != nil {
 		return err
 	}
@@ -179,7 +177,7 @@ func (c *Controller) runStep(ctx context.Context, name string, p *progress) erro
 }
 
 // observe collects the input of decide, and notes in p what only time can show.
-func (c *Controller) observe(node nodeWithLease, p *progress) view {
+func (c *Controller) observe(node nodestate.NodeWithLease, p *progress) view {
 	now := c.cfg.Clock.Now()
 	rec := recordOf(node.Node)
 	state := c.stateOf(node.Node)
@@ -225,9 +223,9 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 	v.startCheckDue = now.Sub(p.startCheckedAt) >= startCheckInterval
 
 	// The rest finds out whether the boot that was switched off still runs.
-	renewedSince := state.Heartbeat == nodestate.LeaseRenewed && !node.renewTime.Equal(rec.RenewTime.Time)
+	renewedSince := state.Heartbeat == nodestate.LeaseRenewed && !node.RenewTime.Equal(rec.RenewTime.Time)
 	v.renewing = rec.WasOff() && !v.rebooted && renewedSince
-	keepsRenewing := p.keepsRenewing(v.renewing, node.renewTime, now)
+	keepsRenewing := p.keepsRenewing(v.renewing, node.RenewTime, now)
 
 	// A new boot writes its status together with its boot ID.
 	reported := hasReportedSince(node.Node, rec.LastReport)
@@ -251,18 +249,18 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 }
 
 // isTaintRemovedWhileReady reports whether a node has lost its taint while Kubernetes has yet to notice that it is off.
-func isTaintRemovedWhileReady(node nodeWithLease) bool {
-	stillOff := node.renewTime.Equal(recordOf(node.Node).RenewTime.Time)
+func isTaintRemovedWhileReady(node nodestate.NodeWithLease) bool {
+	stillOff := node.RenewTime.Equal(recordOf(node.Node).RenewTime.Time)
 	return stillOff && reportsReady(node.Node) && hold.HasLostFenceTaint(node.Node)
 }
 
 // isWanted reports whether a node has failed, and the Planner waits for its machine to be off.
-func (c *Controller) isWanted(node nodeWithLease, readsOff bool) bool {
+func (c *Controller) isWanted(node nodestate.NodeWithLease, readsOff bool) bool {
 	_, paused := kube.Paused(node)
 
 	// The Lease must be overdue even if Ready is Unknown. A new leader then waits until it has watched all Leases for long
 	// enough to know how many nodes fail.
-	silent := c.isOverdue(node.Name) || node.renewTime.IsZero()
+	silent := c.isOverdue(node.Name) || node.RenewTime.IsZero()
 	failed := nodestate.Reported(node.Node).Unknown() || c.cfg.Evidence.FailedEarly(node.Name)
 	down := failed && silent
 	oursToFence := !paused && !nodestate.HasDeliberateOutOfService(node.Node)
@@ -305,5 +303,5 @@ func (p *progress) keepsRenewing(renewing bool, renewTime, now time.Time) bool {
 		p.renewingSince = now
 		p.firstRenewal = renewTime
 	}
-	return renewing && now.Sub(p.renewingSince) >= bootReportedWithin && !renewTime.Equal(p.firstRenewal)
+	return renewing && now.Sub(p.renewingSince) >= nodestate.BootReportedWithin && !renewTime.Equal(p.firstRenewal)
 }

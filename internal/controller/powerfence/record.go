@@ -21,8 +21,6 @@ const (
 	AnnotationRecord = volume.AnnotationPowerFence
 	// AnnotationReadsOff names a device that read the machine as off while it ran.
 	AnnotationReadsOff = "ha-sidecar.io/power-device-reads-off"
-	// AnnotationReadOn has a digest for each proven method that has read the current boot as on, in format version 1.
-	AnnotationReadOn = "ha-sidecar.io/power-read-on"
 )
 
 // lastReportOf returns when the kubelet last wrote the Ready condition, or nil if that is Unknown.

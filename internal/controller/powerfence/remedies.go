@@ -2,6 +2,8 @@ package powerfence
 
 import (
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 )
 
 const (
@@ -19,11 +21,11 @@ func howToCorrect(node string) string { return correctEntry + "; then " + testCo
 
 func (t trust) remedyForEntry(node *v1.Node) string {
 	switch {
-	case len(t.methodsWith(node, failed)) > 0:
+	case len(t.methodsWith(node, powerproof.Failed)) > 0:
 		return howToCorrect(node.Name)
-	case len(t.methodsWith(node, wrongMachine)) > 0:
+	case len(t.methodsWith(node, powerproof.WrongMachine)) > 0:
 		return correctEntry
-	case len(t.methodsWith(node, notPermitted)) > 0:
+	case len(t.methodsWith(node, powerproof.NotPermitted)) > 0:
 		return grantRight
 	}
 	return howToProve(node.Name)

@@ -15,6 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -41,11 +42,11 @@ func (c *Controller) Problems() (problems []status.Problem) {
 	var example string
 	var untested []string
 	for _, node := range nodes {
-		for _, m := range t.methodsWith(node, failed) {
+		for _, m := range t.methodsWith(node, powerproof.Failed) {
 			reason := t.resultOf(node, m).Reason
 			failures[reason] = append(failures[reason], node.Name)
 		}
-		if open := t.methodsWith(node, unproven); len(open) > 0 && !isSpared(node) {
+		if open := t.methodsWith(node, powerproof.Unproven); len(open) > 0 && !isSpared(node) {
 			example = cmp.Or(example, t.resultOf(node, open[0]).Reason)
 			untested = append(untested, node.Name)
 		}
@@ -56,8 +57,8 @@ func (c *Controller) Problems() (problems []status.Problem) {
 			fmt.Sprintf("%s; if the tested node is gone, remove its key from %s", howToCorrect(failures[reason][0]), c.proofs()))
 	}
 
-	for _, key := range slices.Sorted(maps.Keys(t.results)) {
-		if r := t.results[key]; r.isInterrupted(c.cfg.Clock.Now()) {
+	for _, key := range slices.Sorted(maps.Keys(t.tests.Results)) {
+		if r := t.tests.Results[key]; r.IsInterrupted(c.cfg.Clock.Now()) {
 			add(status.PowerTestUnfinished, "the power test of node "+r.Node+" was interrupted, and a machine may still be off",
 				fmt.Sprintf("repair the node's power device; or start the machine yourself, and remove key %s from %s", key, c.proofs()))
 		}
@@ -100,14 +101,14 @@ func checkDelay(setting string, delay time.Duration) []status.Problem {
 func (c *Controller) needsNoRight(t trust) func(*v1.Node) bool {
 	hasClaim := func(pod *v1.Pod) bool { return !kube.Finished(pod) && len(kube.ClaimNames(pod)) > 0 }
 	return func(node *v1.Node) bool {
-		lacksOnlyRight := len(t.methodsWith(node, notPermitted)) > 0 && len(t.methodsWith(node, wrongMachine)) == 0
+		lacksOnlyRight := len(t.methodsWith(node, powerproof.NotPermitted)) > 0 && len(t.methodsWith(node, powerproof.WrongMachine)) == 0
 		return lacksOnlyRight && !slices.ContainsFunc(c.podsByNode(node.Name), hasClaim)
 	}
 }
 
 // findVetoes returns a problem for each kind of veto, however many nodes have it.
 func (t trust) findVetoes(nodes []*v1.Node) (problems []status.Problem) {
-	add := func(veto outcome, code, remedy string) {
+	add := func(veto powerproof.Outcome, code, remedy string) {
 		var found []string
 		for _, node := range nodes {
 			for _, m := range t.methodsWith(node, veto) {
@@ -120,8 +121,8 @@ func (t trust) findVetoes(nodes []*v1.Node) (problems []status.Problem) {
 		}
 	}
 
-	add(wrongMachine, status.PowerWrongMachine, correctEntry)
-	add(notPermitted, status.PowerNotPermitted, grantRight)
+	add(powerproof.WrongMachine, status.PowerWrongMachine, correctEntry)
+	add(powerproof.NotPermitted, status.PowerNotPermitted, grantRight)
 	return problems
 }
 
@@ -142,8 +143,8 @@ func (c *Controller) findUnverifiedRights(t trust, nodes []*v1.Node, isSpared fu
 // findUnverified returns the nodes with a proven entry whose account has yet to switch a machine.
 func (t trust) findUnverified(nodes []*v1.Node, isSpared func(*v1.Node) bool) (names []string) {
 	rebooted := sets.New[string]()
-	for _, r := range t.results {
-		if r.Outcome == passed {
+	for _, r := range t.tests.Results {
+		if r.Outcome == powerproof.Passed {
 			rebooted.Insert(r.Account)
 		}
 	}
@@ -154,7 +155,7 @@ func (t trust) findUnverified(nodes []*v1.Node, isSpared func(*v1.Node) bool) (n
 	}
 
 	for _, node := range nodes {
-		if slices.ContainsFunc(t.methodsWith(node, passed), isUnverified) && !isSpared(node) {
+		if slices.ContainsFunc(t.methodsWith(node, powerproof.Passed), isUnverified) && !isSpared(node) {
 			names = append(names, node.Name)
 		}
 	}
@@ -176,7 +177,7 @@ func (c *Controller) NeedRebootTest() []string {
 
 	names := sets.New(t.findUnverified(nodes, isSpared)...)
 	for _, node := range nodes {
-		if slices.ContainsFunc(t.methodsWith(node, unproven), needsReboot) && !isSpared(node) {
+		if slices.ContainsFunc(t.methodsWith(node, powerproof.Unproven), needsReboot) && !isSpared(node) {
 			names.Insert(node.Name)
 		}
 	}
@@ -271,7 +272,7 @@ func (c *Controller) findCaveats(t trust, node *v1.Node, losesPower bool) (cavea
 		}})
 	}
 
-	if t.testNeeded() == "" && len(t.methodsWith(node, unproven)) > 0 {
+	if t.testNeeded() == "" && len(t.methodsWith(node, powerproof.Unproven)) > 0 {
 		caveats = append(caveats, move.Caveat{Result: move.Unproven, Finding: move.Finding{
 			Reason: move.PowerUnproven, Remedy: howToProve(node.Name),
 			Detail: "a power device of node " + node.Name + " has not passed a power test, and is used all the same; if it is another machine's, two nodes would write the pod's volumes",

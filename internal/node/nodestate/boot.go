@@ -28,3 +28,6 @@ func BootSince(pods []v1.Pod, since time.Time) (bootedAt time.Time) {
 	}
 	return bootedAt
 }
+
+// BootReportedWithin is how long a new boot may renew the Lease before it reports its boot ID.
+const BootReportedWithin = 30 * time.Second

@@ -18,6 +18,8 @@ const (
 	RenewedWithin = 20 * time.Second
 	// readTimeout bounds the live reads of one check.
 	readTimeout = 5 * time.Second
+	// readNodeTimeout bounds ReadNode.
+	readNodeTimeout = 10 * time.Second
 )
 
 // ErrNotYet is the result of a check that found a node not to have failed so far. It is no fault.
@@ -140,6 +142,29 @@ func (l *Leases) readRenewTimeBriefly(ctx context.Context, node string) (time.Ti
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	return ReadRenewTime(ctx, l.cfg.Client, node)
+}
+
+// NodeWithLease is a Node and the renewTime of its Lease, which is zero if it has none.
+type NodeWithLease struct {
+	*v1.Node
+	RenewTime time.Time
+}
+
+// ReadNode reads a Node and its Lease from the API server.
+func ReadNode(ctx context.Context, client kubernetes.Interface, name string) (NodeWithLease, error) {
+	ctx, cancel := context.WithTimeout(ctx, readNodeTimeout)
+	defer cancel()
+
+	node, err := client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return NodeWithLease{}, fmt.Errorf("reading node %s: %w", name, err)
+	}
+
+	renewTime, err := ReadRenewTime(ctx, client, name)
+	if err != nil {
+		return NodeWithLease{}, err
+	}
+	return NodeWithLease{node, renewTime}, nil
 }
 
 // ReadRenewTime reads the renewTime of a node's Lease from the API server. It is zero if there is none.

@@ -16,8 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 )
 
 // ha-sidecar uses a fence only once it has passed its test, which takes up to a minute. The rig has built the storage
@@ -146,10 +146,10 @@ func (r *Rig) ProveDevices(ctx context.Context, devices ...Device) error {
 	}
 
 	configMaps := r.Client.CoreV1().ConfigMaps(SidecarNamespace)
-	_, err := configMaps.Create(ctx, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: powerfence.ProofsConfigMap}, Data: passes}, metav1.CreateOptions{})
+	_, err := configMaps.Create(ctx, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: powerproof.ConfigMapName}, Data: passes}, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
 		patch, _ := json.Marshal(map[string]any{"data": passes}) // it has only strings
-		_, err = configMaps.Patch(ctx, powerfence.ProofsConfigMap, types.MergePatchType, patch, metav1.PatchOptions{})
+		_, err = configMaps.Patch(ctx, powerproof.ConfigMapName, types.MergePatchType, patch, metav1.PatchOptions{})
 	}
 	if err != nil {
 		return fmt.Errorf("storing the passes of the power devices: %w", err)

@@ -12,7 +12,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
@@ -108,7 +108,7 @@ func (w *world) awaitClean(ctx context.Context, t *testing.T, name string) {
 func hasOurAnnotation(node *v1.Node) bool {
 	for key := range node.Annotations {
 		// A healthy node has this one for as long as its power device has a pass.
-		if strings.Contains(key, "ha-sidecar.io/") && key != powerfence.AnnotationReadOn {
+		if strings.Contains(key, "ha-sidecar.io/") && key != powerproof.AnnotationReadOn {
 			return true
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/controller/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -37,7 +37,7 @@ func (w *world) isExcluded(m *machine) bool {
 	// The power is read once a minute, so a start shows only then, or when the kubelet renews.
 	startIsUnseen := m.readOffAt.After(m.renewed) && time.Since(m.readOffAt) < time.Minute+renewInterval
 	seemsOff := !m.on || startIsUnseen
-	readsOff := seemsOff && m.hasPower() && node.Annotations[powerfence.AnnotationReadOn] != ""
+	readsOff := seemsOff && m.hasPower() && node.Annotations[powerproof.AnnotationReadOn] != ""
 	if hasPowerTaint(node) || isDeclaredOff(node) || readsOff {
 		return true
 	}

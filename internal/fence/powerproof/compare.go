@@ -1,4 +1,4 @@
-package powerfence
+package powerproof
 
 import (
 	"fmt"
@@ -15,8 +15,8 @@ import (
 // This file compares the machine that an agent names with the one that a Node reports. The power file chooses a node's
 // device. The Node only confirms that choice or rules it out (ADR 53).
 
-// identifiersOf lists what a Node reports about its machine: its UUID, its provider ID and its IP addresses.
-func identifiersOf(node *v1.Node) []string {
+// IdentifiersOf lists what a Node reports about its machine: its UUID, its provider ID and its IP addresses.
+func IdentifiersOf(node *v1.Node) []string {
 	ids := []string{canonicalUUID(node.Status.NodeInfo.SystemUUID), node.Spec.ProviderID}
 	for _, address := range node.Status.Addresses {
 		if ip, err := netip.ParseAddr(address.Address); err == nil {
@@ -26,17 +26,18 @@ func identifiersOf(node *v1.Node) []string {
 	return slices.DeleteFunc(ids, func(id string) bool { return id == "" })
 }
 
-// nodeIndex returns the Nodes that have an identifier.
-type nodeIndex func(id string) []*v1.Node
+// NodeIndex returns the Nodes that have an identifier.
+type NodeIndex func(id string) []*v1.Node
 
-func indexNodes(nodes []*v1.Node) nodeIndex {
+// IndexNodes returns an index that scans the nodes.
+func IndexNodes(nodes []*v1.Node) NodeIndex {
 	return func(id string) []*v1.Node {
-		return slices.DeleteFunc(slices.Clone(nodes), func(node *v1.Node) bool { return !slices.Contains(identifiersOf(node), id) })
+		return slices.DeleteFunc(slices.Clone(nodes), func(node *v1.Node) bool { return !slices.Contains(IdentifiersOf(node), id) })
 	}
 }
 
 // findOther returns the name of another Node with the identifier, or "".
-func (nodes nodeIndex) findOther(node *v1.Node, id string) string {
+func (nodes NodeIndex) findOther(node *v1.Node, id string) string {
 	var names []string
 	for _, other := range nodes(id) {
 		if other.Name != node.Name {
@@ -49,26 +50,26 @@ func (nodes nodeIndex) findOther(node *v1.Node, id string) string {
 	return slices.Min(names)
 }
 
-// compare returns what an agent's report shows about a method of a node: it switches the node's machine, another one, or
+// Compare returns what an agent's report shows about a method of a node: it switches the node's machine, another one, or
 // that is not known. It is pure.
-func (nodes nodeIndex) compare(node *v1.Node, m power.Method, report agentspec.Report) result {
+func (nodes NodeIndex) Compare(node *v1.Node, m power.Method, report agentspec.Report) Result {
 	found, why := nodes.compareUUID(node, report.UUID)
 	if report.ProviderID != "" {
 		found, why = nodes.compareInstance(node, m, report)
 	}
 
 	// Without the right, the fence would fail only when it is needed.
-	needsRight := found != wrongMachine && !report.Destroyed
+	needsRight := found != WrongMachine && !report.Destroyed
 	if needsRight && report.MaySwitch == agentspec.RightDenied {
-		found = notPermitted
+		found = NotPermitted
 		why = "may not switch the machine off and on: " + report.Remedy
 	}
 
-	return result{Node: node.Name, Outcome: found, Reason: fmt.Sprintf("agent %s %s", m, why)}
+	return Result{Node: node.Name, Outcome: found, Reason: fmt.Sprintf("agent %s %s", m, why)}
 }
 
 // compareUUID compares the UUID that an agent names with the Node's. The text completes the sentence "agent NAME ...".
-func (nodes nodeIndex) compareUUID(node *v1.Node, uuid string) (outcome, string) {
+func (nodes NodeIndex) compareUUID(node *v1.Node, uuid string) (Outcome, string) {
 	systemUUID := node.Status.NodeInfo.SystemUUID
 	named := canonicalUUID(uuid)
 	own := canonicalUUID(systemUUID)
@@ -79,22 +80,22 @@ func (nodes nodeIndex) compareUUID(node *v1.Node, uuid string) (outcome, string)
 
 	switch {
 	case named == "":
-		return unproven, "reports no UUID, or a placeholder"
+		return Unproven, "reports no UUID, or a placeholder"
 	case named == own && other != "":
 		// Cloned machines share a UUID, so the device may be either's.
-		return unproven, fmt.Sprintf("names the UUID %s, which nodes %s and %s both have", uuid, node.Name, other)
+		return Unproven, fmt.Sprintf("names the UUID %s, which nodes %s and %s both have", uuid, node.Name, other)
 	case named == own:
-		return passed, fmt.Sprintf("names the UUID %s, which only node %s has", uuid, node.Name)
+		return Passed, fmt.Sprintf("names the UUID %s, which only node %s has", uuid, node.Name)
 	case other != "":
-		return wrongMachine, "names the machine of node " + other
+		return WrongMachine, "names the machine of node " + other
 	case fromFirmware:
-		return wrongMachine, fmt.Sprintf("names the UUID %s, but the Node has %s", uuid, systemUUID)
+		return WrongMachine, fmt.Sprintf("names the UUID %s, but the Node has %s", uuid, systemUUID)
 	}
-	return unproven, "names a UUID, but the Node has none from its firmware"
+	return Unproven, "names a UUID, but the Node has none from its firmware"
 }
 
 // compareInstance does the work of compareUUID for a cloud that names its machines by provider ID.
-func (nodes nodeIndex) compareInstance(node *v1.Node, m power.Method, report agentspec.Report) (outcome, string) {
+func (nodes NodeIndex) compareInstance(node *v1.Node, m power.Method, report agentspec.Report) (Outcome, string) {
 	same, known := report.CompareProviderID(node.Spec.ProviderID)
 	own, other := nodes.matchAddresses(node, report.Addresses)
 	names := "names the machine " + report.ProviderID
@@ -102,35 +103,35 @@ func (nodes nodeIndex) compareInstance(node *v1.Node, m power.Method, report age
 
 	switch {
 	case known && !same:
-		return wrongMachine, names + ", but the Node has " + node.Spec.ProviderID
+		return WrongMachine, names + ", but the Node has " + node.Spec.ProviderID
 	case len(own) == 0 && other != "":
-		return wrongMachine, "names a machine with the address of node " + other
+		return WrongMachine, "names a machine with the address of node " + other
 	case sharer != "":
-		return unproven, fmt.Sprintf("%s, but nodes %s and %s have one provider ID", names, node.Name, sharer)
+		return Unproven, fmt.Sprintf("%s, but nodes %s and %s have one provider ID", names, node.Name, sharer)
 	case same && m.Pattern() == "":
 		// The user has named this machine. A pattern would only repeat the Node's own ID, which shows nothing.
-		return passed, names + ", as the Node does"
+		return Passed, names + ", as the Node does"
 	case same && len(own) > 0, slices.ContainsFunc(own, isPublic):
 		// A private address counts only together with the ID, since a machine in another network may have it too.
-		return passed, names + ", which has the Node's address"
-	case hasStoredReadOn(node, m) && (report.Destroyed || len(own) > 0):
+		return Passed, names + ", which has the Node's address"
+	case HasStoredReadOn(node, m) && (report.Destroyed || len(own) > 0):
 		// A destroyed instance loses all its addresses, and a stopped one its public one. That is enough only if a leader
 		// has seen this method proven in this boot.
-		return passed, names + ", which was proven while it ran"
+		return Passed, names + ", which was proven while it ran"
 	}
 
-	return unproven, names + ", but no address shows that it is the Node's"
+	return Unproven, names + ", but no address shows that it is the Node's"
 }
 
 // matchAddresses returns the addresses that only the node has, and the name of another Node that has one which the node
 // lacks.
-func (nodes nodeIndex) matchAddresses(node *v1.Node, addresses []string) (own []netip.Addr, otherNode string) {
+func (nodes NodeIndex) matchAddresses(node *v1.Node, addresses []string) (own []netip.Addr, otherNode string) {
 	for _, address := range addresses {
 		ip, err := netip.ParseAddr(address)
 		if err != nil {
 			continue
 		}
-		has := slices.Contains(identifiersOf(node), ip.String())
+		has := slices.Contains(IdentifiersOf(node), ip.String())
 		other := nodes.findOther(node, ip.String())
 		switch {
 		case has && other == "":

@@ -1,4 +1,5 @@
-package powerfence
+// Package powertest is the command ha-sidecar power test. It runs without the leader, and stores its results for it.
+package powertest
 
 import (
 	"cmp"
@@ -15,10 +16,13 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 const (
+	// pollInterval is how often the Node and its Lease are read.
+	pollInterval = 500 * time.Millisecond
 	// bootTimeout allows for a server's self-test.
 	bootTimeout = 20 * time.Minute
 	// controlPlaneRecovers is how long the API may be unavailable after the off. The machine may have had etcd's leader,
@@ -26,13 +30,13 @@ const (
 	controlPlaneRecovers = time.Minute
 )
 
-// Proof is ha-sidecar power test, which shows that a node's devices switch its own machine. Unless an agent names that
+// Test is ha-sidecar power test, which shows that a node's devices switch its own machine. Unless an agent names that
 // machine, the test switches the drained node off and on.
-type Proof struct {
+type Test struct {
 	// File is the path of the power file.
 	File string
 	Node string
-	// Namespace is that of the Controller, and gets the result. If it is empty, nothing is stored.
+	// Namespace is that of ha-sidecar cluster, and gets the result. If it is empty, nothing is stored.
 	Namespace string
 	// OwnNode is the node of this process, if it has one.
 	OwnNode string
@@ -49,60 +53,60 @@ type Proof struct {
 var callAgent power.AgentFunc = power.RunAgent
 
 // Run tries each method of the node, and stores the results. It switches a machine on again even if ctx ends.
-func (p Proof) Run(ctx context.Context) error {
-	f, err := power.ReadFile(p.File)
+func (t Test) Run(ctx context.Context) error {
+	f, err := power.ReadFile(t.File)
 	if err != nil {
 		return err
 	}
-	if p.DryRun {
-		return p.dryRun(ctx, f)
+	if t.DryRun {
+		return t.dryRun(ctx, f)
 	}
-	if err := p.finishInterrupted(ctx, f); err != nil {
+	if err := t.finishInterrupted(ctx, f); err != nil {
 		return err
 	}
 
-	node, err := readNode(ctx, p.Client, p.Node)
+	node, err := nodestate.ReadNode(ctx, t.Client, t.Node)
 	if err != nil {
 		return err
 	}
-	methods, err := p.compareMethods(ctx, f, node.Node)
+	methods, err := t.compareMethods(ctx, f, node.Node)
 	if err != nil {
 		return err
 	}
 	if len(methods) == 0 && f.HasBuiltIn(node.Node) {
-		p.printf("Passed, and nothing was switched off. The leader makes the same comparison by itself")
+		t.printf("Passed, and nothing was switched off. The leader makes the same comparison by itself")
 		return nil
 	}
 
-	if err := p.checkNode(ctx, f, node.Node); err != nil {
+	if err := t.checkNode(ctx, f, node.Node); err != nil {
 		return err
 	}
-	leaseDuration, err := nodestate.ReadLeaseDuration(ctx, p.Client, p.Node)
+	leaseDuration, err := nodestate.ReadLeaseDuration(ctx, t.Client, t.Node)
 	if err != nil {
 		return err
 	}
 
-	if p.Namespace == "" {
-		p.printf("The result is NOT stored, because the namespace of ha-sidecar cluster is not known (--namespace)")
+	if t.Namespace == "" {
+		t.printf("The result is NOT stored, because the namespace of ha-sidecar cluster is not known (--namespace)")
 	} else {
-		p.printf("The result goes to %s", p.proofs())
+		t.printf("The result goes to %s", t.proofs())
 	}
 
 	for i, m := range methods {
 		if i > 0 { // the last boot may have taken many minutes
-			if _, err := p.compareMethod(ctx, f, node.Node, m); err != nil {
+			if _, err := t.compareMethod(ctx, f, node.Node, m); err != nil {
 				return err
 			}
 		}
-		if err := p.proveMethod(ctx, f, m, leaseDuration); err != nil {
+		if err := t.proveMethod(ctx, f, m, leaseDuration); err != nil {
 			return err
 		}
 	}
 
-	if p.Namespace != "" {
-		p.printf("The leader reads the result within %v", reloadInterval)
+	if t.Namespace != "" {
+		t.printf("The leader reads the result within %v", powerproof.ReadInterval)
 	}
-	p.printf("Passed")
+	t.printf("Passed")
 	return nil
 }
 
@@ -114,37 +118,37 @@ func (d testFailure) Error() string { return string(d) }
 func isTestFailure(err error) bool { return errors.As(err, new(testFailure)) }
 
 func readsOffWhileRunning(m power.Method, node string) error {
-	return testFailure(fmt.Sprintf("%s reads the machine as off while node %s runs: the entry names another machine", m, node))
+	return testFailure(powerproof.DescribeFalseOff(m, node))
 }
 
 // proveMethod switches the machine off and on with one method. It passes if the node stops renewing its Lease while the
 // machine is off, and then comes back with a new boot ID.
-func (p Proof) proveMethod(ctx context.Context, f *power.File, m power.Method, leaseDuration time.Duration) error {
-	p.printf("Waiting for node %s to renew its Lease", p.Node)
-	before, renewed, err := p.watchLease(ctx, leaseDuration)
+func (t Test) proveMethod(ctx context.Context, f *power.File, m power.Method, leaseDuration time.Duration) error {
+	t.printf("Waiting for node %s to renew its Lease", t.Node)
+	before, renewed, err := t.watchLease(ctx, leaseDuration)
 	if err != nil || !renewed {
-		return cmp.Or(err, fmt.Errorf("node %s does not renew its Lease, so its stopping would prove nothing", p.Node))
+		return cmp.Or(err, fmt.Errorf("node %s does not renew its Lease, so its stopping would prove nothing", t.Node))
 	}
-	rec := p.newRecorder(before.Node, m)
+	rec := t.newRecorder(before.Node, m)
 	answers := callAgent.Each(ctx, m, power.ActionStatus)
 	if slices.ContainsFunc(answers, power.IsReadsOff) {
-		return rec.refute(ctx, readsOffWhileRunning(m, p.Node))
+		return rec.refute(ctx, readsOffWhileRunning(m, t.Node))
 	}
 	if err := errors.Join(answers...); err != nil {
 		return err
 	}
 
 	// The control plane may have changed during the wait, or with the last method.
-	if err := p.checkNode(ctx, f, before.Node); err != nil {
+	if err := t.checkNode(ctx, f, before.Node); err != nil {
 		return err
 	}
 
 	// The machine is off for the calls off, status and on, the watch of the Lease, and a few requests.
-	if err := rec.begin(ctx, 3*f.LongestTimeout(before.Node)+controlPlaneRecovers+leaseDuration+3*requestTimeout); err != nil {
+	if err := rec.begin(ctx, 3*f.LongestTimeout(before.Node)+controlPlaneRecovers+leaseDuration+3*powerproof.RequestTimeout); err != nil {
 		return fmt.Errorf("nothing is switched off: %w", err)
 	}
 
-	p.printf("Switching it off with %s", m)
+	t.printf("Switching it off with %s", m)
 	offErr := errors.Join(callAgent.Each(ctx, m, power.ActionOff)...)
 	err = offErr
 	if err == nil {
@@ -155,14 +159,14 @@ func (p Proof) proveMethod(ctx context.Context, f *power.File, m power.Method, l
 
 		// A node that outlives the "off" shows a wrong entry even if "status" has no answer.
 		if !errors.Is(err, power.ErrReadsOn) {
-			err = errors.Join(offErr, p.proveSilence(ctx, m, leaseDuration))
+			err = errors.Join(offErr, t.proveSilence(ctx, m, leaseDuration))
 		} else {
 			err = offErr
 		}
 		rec.noteTestFailure(ctx, err)
 	}
 
-	p.printf("Switching it on")
+	t.printf("Switching it on")
 	if onErr := errors.Join(callAgent.Each(context.WithoutCancel(ctx), m, power.ActionOn)...); onErr != nil {
 		return rec.end(ctx, errors.Join(err, fmt.Errorf("the machine may still be off; start it yourself: %w", onErr)))
 	}
@@ -173,8 +177,8 @@ func (p Proof) proveMethod(ctx context.Context, f *power.File, m power.Method, l
 
 	// If the API server stopped with that call, only the boot ID shows that its machine was not this node's.
 	if !isTestFailure(err) && ctx.Err() == nil {
-		p.printf("Waiting up to %v minutes for a new boot", bootTimeout.Minutes())
-		err = errors.Join(err, p.awaitBoot(ctx, m, before.Status.NodeInfo.BootID))
+		t.printf("Waiting up to %v minutes for a new boot", bootTimeout.Minutes())
+		err = errors.Join(err, t.awaitBoot(ctx, m, before.Status.NodeInfo.BootID))
 	} else {
 		err = cmp.Or(err, ctx.Err())
 	}
@@ -183,61 +187,61 @@ func (p Proof) proveMethod(ctx context.Context, f *power.File, m power.Method, l
 
 // proveSilence fails if the node renews its Lease although its machine is reported off. After a failed read, the whole
 // watch begins again.
-func (p Proof) proveSilence(ctx context.Context, m power.Method, leaseDuration time.Duration) error {
-	p.printf("The device reports off. Watching the Lease for %v", leaseDuration)
+func (t Test) proveSilence(ctx context.Context, m power.Method, leaseDuration time.Duration) error {
+	t.printf("The device reports off. Watching the Lease for %v", leaseDuration)
 	lastStart := time.Now().Add(controlPlaneRecovers)
-	_, renewed, err := p.watchLease(ctx, leaseDuration)
-	for err != nil && time.Now().Before(lastStart) && runner.Sleep(ctx, clock.RealClock{}, tick) {
-		_, renewed, err = p.watchLease(ctx, leaseDuration)
+	_, renewed, err := t.watchLease(ctx, leaseDuration)
+	for err != nil && time.Now().Before(lastStart) && runner.Sleep(ctx, clock.RealClock{}, pollInterval) {
+		_, renewed, err = t.watchLease(ctx, leaseDuration)
 	}
 
 	if renewed {
-		return testFailure(fmt.Sprintf("node %s still renews its Lease, so %s has switched off ANOTHER machine, or none: correct its entry, and check your other machines", p.Node, m))
+		return testFailure(fmt.Sprintf("node %s still renews its Lease, so %s has switched off ANOTHER machine, or none: correct its entry, and check your other machines", t.Node, m))
 	}
 	return err
 }
 
 // watchLease waits until the node renews its Lease, or for the duration. Any failed read is an error, because
 // the node could not have renewed then either.
-func (p Proof) watchLease(ctx context.Context, duration time.Duration) (first nodeWithLease, renewed bool, err error) {
-	first, err = readNode(ctx, p.Client, p.Node)
+func (t Test) watchLease(ctx context.Context, duration time.Duration) (first nodestate.NodeWithLease, renewed bool, err error) {
+	first, err = nodestate.ReadNode(ctx, t.Client, t.Node)
 	if err != nil {
 		return first, false, err
 	}
 
 	end := time.Now().Add(duration)
-	err = wait.PollUntilContextCancel(ctx, tick, false, func(ctx context.Context) (bool, error) {
-		node, err := readNode(ctx, p.Client, p.Node)
-		renewed = err == nil && !node.renewTime.Equal(first.renewTime)
+	err = wait.PollUntilContextCancel(ctx, pollInterval, false, func(ctx context.Context) (bool, error) {
+		node, err := nodestate.ReadNode(ctx, t.Client, t.Node)
+		renewed = err == nil && !node.RenewTime.Equal(first.RenewTime)
 		return renewed || time.Now().After(end), err
 	})
 	return first, renewed, err
 }
 
 // awaitBoot requires a new boot ID, because a machine that was only suspended resumes with its mounts.
-func (p Proof) awaitBoot(ctx context.Context, m power.Method, oldBoot string) error {
-	var off nodeWithLease
+func (t Test) awaitBoot(ctx context.Context, m power.Method, oldBoot string) error {
+	var off nodestate.NodeWithLease
 	var silentAt time.Time
-	err := wait.PollUntilContextTimeout(ctx, tick, bootTimeout, true, func(ctx context.Context) (bool, error) {
-		node, err := readNode(ctx, p.Client, p.Node)
+	err := wait.PollUntilContextTimeout(ctx, pollInterval, bootTimeout, true, func(ctx context.Context) (bool, error) {
+		node, err := nodestate.ReadNode(ctx, t.Client, t.Node)
 		switch {
 		case err != nil:
 			return false, nil //nolint:nilerr // the API server may have been on this node
 		case node.Status.NodeInfo.BootID != oldBoot:
 			return true, nil
-		case off.Node == nil, node.renewTime.Equal(off.renewTime):
+		case off.Node == nil, node.RenewTime.Equal(off.RenewTime):
 			off = node
 			silentAt = time.Now()
-		case time.Since(silentAt) > bootReportedWithin && !nodestate.Reported(node.Node).Unknown():
-			return false, testFailure(fmt.Sprintf("node %s is back with the same boot ID, so %s only suspends or isolates the machine, or switches another: do not use it", p.Node, m))
+		case time.Since(silentAt) > nodestate.BootReportedWithin && !nodestate.Reported(node.Node).Unknown():
+			return false, testFailure(fmt.Sprintf("node %s is back with the same boot ID, so %s only suspends or isolates the machine, or switches another: do not use it", t.Node, m))
 		}
 		return false, nil
 	})
 
 	if err != nil {
-		return fmt.Errorf("waiting for node %s to boot: %w", p.Node, err)
+		return fmt.Errorf("waiting for node %s to boot: %w", t.Node, err)
 	}
 	return nil
 }
 
-func (p Proof) printf(format string, args ...any) { _, _ = fmt.Fprintf(p.Out, format+"\n", args...) }
+func (t Test) printf(format string, args ...any) { _, _ = fmt.Fprintf(t.Out, format+"\n", args...) }

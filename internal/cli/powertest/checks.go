@@ -1,4 +1,4 @@
-package powerfence
+package powertest
 
 import (
 	"cmp"
@@ -21,36 +21,36 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
-func (p Proof) dryRun(ctx context.Context, f *power.File) error {
-	node, err := readNode(ctx, p.Client, p.Node)
+func (t Test) dryRun(ctx context.Context, f *power.File) error {
+	node, err := nodestate.ReadNode(ctx, t.Client, t.Node)
 	if err != nil {
 		return err
 	}
-	pods, err := p.listPodsOf(ctx, node.Node)
+	pods, err := t.listPodsOf(ctx, node.Node)
 	if err != nil {
 		return err
 	}
 
-	if err := p.checkMayStop(ctx, f, node.Node, pods); err != nil {
+	if err := t.checkMayStop(ctx, f, node.Node, pods); err != nil {
 		return err
 	}
-	p.printf("Node %s may be tested once it is drained", p.Node)
+	t.printf("Node %s may be tested once it is drained", t.Node)
 	return nil
 }
 
 // checkNode requires a drained node that may be switched off.
-func (p Proof) checkNode(ctx context.Context, f *power.File, node *v1.Node) error {
-	pods, err := p.listPodsOf(ctx, node)
+func (t Test) checkNode(ctx context.Context, f *power.File, node *v1.Node) error {
+	pods, err := t.listPodsOf(ctx, node)
 	if err != nil {
 		return err
 	}
-	if err := p.checkMayStop(ctx, f, node, pods); err != nil {
+	if err := t.checkMayStop(ctx, f, node, pods); err != nil {
 		return err
 	}
 
 	drain := "drain it first: kubectl drain --ignore-daemonsets " + node.Name
 	switch {
-	case node.Name == p.OwnNode:
+	case node.Name == t.OwnNode:
 		return fmt.Errorf("this pod runs on node %s, and could not switch it on again: use another", node.Name)
 	case !node.Spec.Unschedulable:
 		return fmt.Errorf("node %s is not cordoned: %s", node.Name, drain)
@@ -68,18 +68,18 @@ func (p Proof) checkNode(ctx context.Context, f *power.File, node *v1.Node) erro
 }
 
 // checkMayStop requires a machine that has a device, and nothing to lose. pods are from listPodsOf.
-func (p Proof) checkMayStop(ctx context.Context, f *power.File, node *v1.Node, pods []*v1.Pod) error {
-	list, err := p.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+func (t Test) checkMayStop(ctx context.Context, f *power.File, node *v1.Node, pods []*v1.Pod) error {
+	list, err := t.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("listing the nodes: %w", err)
 	}
 	nodes := pointersTo(list.Items)
 
-	harm, err := p.findHarm(ctx, f, node, nodes, pods)
+	harm, err := t.findHarm(ctx, f, node, nodes, pods)
 	if err != nil {
 		return err
 	}
-	if obstacle := cmp.Or(findDeviceObstacle(f, node, f.FindSharers(nodes)), harm); obstacle != "" {
+	if obstacle := cmp.Or(f.FindObstacle(node, f.FindSharers(nodes)), harm); obstacle != "" {
 		return fmt.Errorf("node %s is not switched off: %s", node.Name, obstacle)
 	}
 
@@ -92,9 +92,9 @@ func (p Proof) checkMayStop(ctx context.Context, f *power.File, node *v1.Node, p
 }
 
 // listPodsOf returns the pods that are on the node, or that wait for it.
-func (p Proof) listPodsOf(ctx context.Context, node *v1.Node) (pods []*v1.Pod, _ error) {
+func (t Test) listPodsOf(ctx context.Context, node *v1.Node) (pods []*v1.Pod, _ error) {
 	for _, boundTo := range []string{node.Name, ""} {
-		list, err := p.Client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("spec.nodeName", boundTo).String()})
+		list, err := t.Client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("spec.nodeName", boundTo).String()})
 		if err != nil {
 			return nil, fmt.Errorf("listing the pods of node %s: %w", node.Name, err)
 		}
@@ -125,40 +125,42 @@ func wouldLoseData(f *power.File, node *v1.Node, pod *v1.Pod) bool {
 }
 
 // findHarm describes what else would be lost with the machine, or returns "". ownPods are from listPodsOf.
-func (p Proof) findHarm(ctx context.Context, f *power.File, node *v1.Node, nodes []*v1.Node, ownPods []*v1.Pod) (string, error) {
+func (t Test) findHarm(ctx context.Context, f *power.File, node *v1.Node, nodes []*v1.Node, ownPods []*v1.Pod) (string, error) {
 	var pods []*v1.Pod
 	for _, namespace := range kube.ControlPlaneNamespaces {
-		list, err := p.Client.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
+		list, err := t.Client.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return "", fmt.Errorf("listing the pods of namespace %s: %w", namespace, err)
 		}
 		pods = append(pods, pointersTo(list.Items)...)
 	}
 
-	isUp := func(member *v1.Node) bool { return reportsReady(member) && p.hasFreshLease(ctx, member.Name) }
+	isUp := func(member *v1.Node) bool {
+		return nodestate.Reported(member).Ready() && t.hasFreshLease(ctx, member.Name)
+	}
 	if why := controlplane.Find(nodes, pods, isUp).WhyNeeded(node.Name); why != "" || !f.ErasesDisks(node) {
 		return why, nil
 	}
 
-	volumes, err := p.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	volumes, err := t.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return "", fmt.Errorf("listing the PersistentVolumes: %w", err)
 	}
-	csiNode, err := p.Client.StorageV1().CSINodes().Get(ctx, node.Name, metav1.GetOptions{})
+	csiNode, err := t.Client.StorageV1().CSINodes().Get(ctx, node.Name, metav1.GetOptions{})
 	if err != nil && !apierrors.IsNotFound(err) {
 		return "", fmt.Errorf("reading CSINode %s: %w", node.Name, err)
 	}
-	return describeLoss(node, localdisks.Find(pointersTo(volumes.Items), ownPods).Describe(node, csiNode)), nil
+	return power.DescribeLoss(node, localdisks.Find(pointersTo(volumes.Items), ownPods).Describe(node, csiNode)), nil
 }
 
 // hasFreshLease reports whether a node has renewed its Lease lately. One that has just failed stays Ready for most of a
 // minute.
-func (p Proof) hasFreshLease(ctx context.Context, node string) bool {
-	duration, err := nodestate.ReadLeaseDuration(ctx, p.Client, node)
+func (t Test) hasFreshLease(ctx context.Context, node string) bool {
+	duration, err := nodestate.ReadLeaseDuration(ctx, t.Client, node)
 	if err != nil {
 		return false
 	}
-	renewed, err := nodestate.ReadRenewTime(ctx, p.Client, node)
+	renewed, err := nodestate.ReadRenewTime(ctx, t.Client, node)
 	return err == nil && time.Since(renewed) < duration/2
 }
 

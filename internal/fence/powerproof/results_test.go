@@ -1,11 +1,7 @@
-package powerfence
+package powerproof
 
 import (
-	"os"
-	"path/filepath"
 	"testing"
-
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 )
 
 // These are format version 1. If they change, the next release forgets which entries have failed.
@@ -17,18 +13,18 @@ func TestStoredResultKeepsItsKeyAndValue(t *testing.T) {
 		"ip: bmc, plug: 7": true, "IPADDR: BMC, port: 7, password: new, login: me, lanplus: 1, power_timeout: 30": true,
 		"ip: bmc, plug: 8": false, "ip: bmc, plug: 7, vm: 2": false,
 	} {
-		f := must(power.ParseFile([]byte("devices: [{node: n1, agent: fence_test, parameters: {" + parameters + "}}]")))
-		if got := resultKey("n1", f.ByName["n1"]); (got == key) != same {
+		f := parseFile(t, "devices: [{node: n1, agent: fence_test, parameters: {"+parameters+"}}]")
+		if got := KeyOf("n1", f.ByName["n1"]); (got == key) != same {
 			t.Errorf("%s: key %s", parameters, got)
 		}
 	}
-	if got := parseResults(map[string]string{key: value})[key]; got.Outcome != failed || got.encode() != value {
+	if got := Parse(map[string]string{key: value})[key]; got.Outcome != Failed || got.Encode() != value {
 		t.Errorf("read as %+v", got)
 	}
 }
 
 func TestUnreadableResultCountsAsAFailure(t *testing.T) {
-	if got := parseResults(map[string]string{"n1_0": "{"})["n1_0"]; got.Outcome != failed || got.Node != "n1" {
+	if got := Parse(map[string]string{"n1_0": "{"})["n1_0"]; got.Outcome != Failed || got.Node != "n1" {
 		t.Errorf("read as %+v", got)
 	}
 }
@@ -36,22 +32,12 @@ func TestUnreadableResultCountsAsAFailure(t *testing.T) {
 func TestProofOfAScriptEndsWhenItsMachineMayHaveChanged(t *testing.T) {
 	installAgents(t, "script")
 	keyOf := func(parameter string) string {
-		f := must(power.ParseFile([]byte("devices: [{node: n1, agent: script, parameters: {" + parameter + "}}]")))
-		return resultKey("n1", f.ByName["n1"])
+		f := parseFile(t, "devices: [{node: n1, agent: script, parameters: {"+parameter+"}}]")
+		return KeyOf("n1", f.ByName["n1"])
 	}
 	for name, lasts := range map[string]bool{"ssh_host": false, "nodename": false, "vm_path": false, "username": true, "token": true, "power_timeout": true} {
 		if got := keyOf(name+": a") == keyOf(name+": b"); got != lasts {
 			t.Errorf("the proof outlasts a change of %s: %t", name, got)
 		}
 	}
-}
-
-func installAgents(t *testing.T, names ...string) (dir string) {
-	t.Helper()
-	dir = t.TempDir()
-	for _, name := range names {
-		check(os.WriteFile(filepath.Join(dir, name), nil, 0o700))
-	}
-	t.Setenv("PATH", dir)
-	return dir
 }

@@ -1,4 +1,4 @@
-package powerfence
+package powertest
 
 import (
 	"context"
@@ -13,23 +13,24 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 )
 
 // resultRecorder keeps the stored result of one test current, so that its process may die at any moment.
 type resultRecorder struct {
 	proofs kube.ConfigMap
 	key    string
-	result result
+	result powerproof.Result
 	// offUntil is the time that begin has stored. A stored result with another time belongs to another test.
 	offUntil metav1.Time
 }
 
-func (p Proof) proofs() kube.ConfigMap { return configMapIn(p.Client, p.Namespace, ProofsConfigMap) }
+func (t Test) proofs() kube.ConfigMap { return powerproof.ConfigMapIn(t.Client, t.Namespace) }
 
-func (p Proof) newRecorder(node *v1.Node, m power.Method) *resultRecorder {
+func (t Test) newRecorder(node *v1.Node, m power.Method) *resultRecorder {
 	r := &resultRecorder{
-		proofs: p.proofs(), key: resultKey(node.Name, m),
-		result: result{Node: node.Name, Time: metav1.Now(), Machine: machineOf(node), Pattern: m.Pattern(), BootID: node.Status.NodeInfo.BootID},
+		proofs: t.proofs(), key: powerproof.KeyOf(node.Name, m),
+		result: powerproof.Result{Node: node.Name, Time: metav1.Now(), Machine: powerproof.MachineOf(node), Pattern: m.Pattern(), BootID: node.Status.NodeInfo.BootID},
 	}
 	if m.IsBuiltIn() {
 		r.result.Account = m[0].Account()
@@ -38,22 +39,22 @@ func (p Proof) newRecorder(node *v1.Node, m power.Method) *resultRecorder {
 }
 
 // finishInterrupted ends the tests whose processes have died. The leader does that too, but there may be none.
-func (p Proof) finishInterrupted(ctx context.Context, f *power.File) error {
-	if p.Namespace == "" {
+func (t Test) finishInterrupted(ctx context.Context, f *power.File) error {
+	if t.Namespace == "" {
 		return nil
 	}
 
-	data, err := p.proofs().Data(ctx)
-	for key, r := range parseResults(data) {
-		if !r.isInterrupted(time.Now()) {
+	data, err := t.proofs().Data(ctx)
+	for key, r := range powerproof.Parse(data) {
+		if !r.IsInterrupted(time.Now()) {
 			continue
 		}
 
-		done, err := finisher{p.Client, p.proofs(), f, callAgent}.finish(ctx, key, r)
+		done, err := powerproof.Finisher{Client: t.Client, Namespace: t.Namespace, File: f, Call: callAgent}.Finish(ctx, key, r)
 		if err != nil {
-			return fmt.Errorf("ending the interrupted test of node %s (key %s of %s): %w", r.Node, key, p.proofs(), err)
+			return fmt.Errorf("ending the interrupted test of node %s (key %s of %s): %w", r.Node, key, t.proofs(), err)
 		}
-		p.printf("The test of node %s was interrupted. %s", r.Node, done)
+		t.printf("The test of node %s was interrupted. %s", r.Node, done)
 	}
 	return err
 }
@@ -64,14 +65,14 @@ func (r *resultRecorder) begin(ctx context.Context, offFor time.Duration) error 
 	r.offUntil = r.result.OffUntil
 
 	return r.write(ctx, func(data map[string]string) error {
-		for key, earlier := range parseResults(data) {
+		for key, earlier := range powerproof.Parse(data) {
 			switch {
-			case earlier.isUnfinished():
+			case earlier.IsUnfinished():
 				// Two nodes whose entries are swapped would both pass if they were tested at once.
 				return fmt.Errorf("the test of node %s has not ended; test one node at a time, or try again after %s", earlier.Node, earlier.OffUntil.UTC().Format(time.RFC3339))
-			case key == r.key && earlier.Outcome == failed:
+			case key == r.key && earlier.Outcome == powerproof.Failed:
 				// The failure stays until this test has passed. Otherwise an interrupted test would make the entry usable again.
-				r.result.Outcome = failed
+				r.result.Outcome = powerproof.Failed
 				r.result.Reason = earlier.Reason
 			}
 		}
@@ -81,7 +82,7 @@ func (r *resultRecorder) begin(ctx context.Context, offFor time.Duration) error 
 
 // refute stores a failure that needed no "off". The machine may be off for an interrupted test, whose record stays.
 func (r *resultRecorder) refute(ctx context.Context, wrong error) error {
-	r.result.Outcome = failed
+	r.result.Outcome = powerproof.Failed
 	r.result.Reason = wrong.Error()
 	return errors.Join(wrong, r.write(ctx, nil))
 }
@@ -89,7 +90,7 @@ func (r *resultRecorder) refute(ctx context.Context, wrong error) error {
 // noteTestFailure stores a failure at once. end repeats a write that fails.
 func (r *resultRecorder) noteTestFailure(ctx context.Context, err error) {
 	if wrong, ok := errors.AsType[testFailure](err); ok {
-		r.result.Outcome = failed
+		r.result.Outcome = powerproof.Failed
 		r.result.Reason = wrong.Error()
 		_ = r.write(ctx, nil)
 	}
@@ -104,10 +105,10 @@ func (r *resultRecorder) noteOn(ctx context.Context) {
 // end stores what the test has shown, and returns its error.
 func (r *resultRecorder) end(ctx context.Context, testErr error) error {
 	if wrong, ok := errors.AsType[testFailure](testErr); ok {
-		r.result.Outcome = failed
+		r.result.Outcome = powerproof.Failed
 		r.result.Reason = wrong.Error()
 	} else if testErr == nil {
-		r.result.Outcome = passed
+		r.result.Outcome = powerproof.Passed
 		r.result.Reason = ""
 	}
 
@@ -134,11 +135,11 @@ func (r *resultRecorder) write(ctx context.Context, check func(data map[string]s
 		next := r.result
 
 		// Another test may still have the machine off. Without its deadline, no leader would switch that on again.
-		if stored := parseResults(data)[r.key]; stored.isUnfinished() && stored.OffUntil.Unix() != r.offUntil.Unix() {
+		if stored := powerproof.Parse(data)[r.key]; stored.IsUnfinished() && stored.OffUntil.Unix() != r.offUntil.Unix() {
 			next.OffUntil = stored.OffUntil
 			next.BootID = stored.BootID
 		}
-		data[r.key] = next.encode()
+		data[r.key] = next.Encode()
 		return nil
 	})
 }

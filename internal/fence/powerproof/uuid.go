@@ -1,4 +1,4 @@
-package powerfence
+package powerproof
 
 import (
 	"bytes"
