@@ -183,10 +183,10 @@ func (c *Controller) Run(ctx context.Context) error {
 	wg.Go(func() { c.repeat(ctx, newBootInterval, nil, checkNewBoots) })
 	wg.Go(func() { c.repeat(ctx, newBootInterval, nil, c.recheckDevices) })
 	wg.Go(func() { c.repeat(ctx, readOnInterval, c.readersChanged, c.storeReadOn) })
-	wg.Go(func() { c.watchUnanswered(ctx) })
+	wg.Go(func() { poll(ctx, c, c.listWatches, c.readUnanswered) })
 	wg.Go(func() { c.repeat(ctx, rebootCheckInterval, nil, c.readBeforeReboots) })
-	wg.Go(func() { c.poll(ctx, c.listDown, c.identifyDown) })
-	wg.Go(func() { c.poll(ctx, c.listDeleted, c.readDeleted) })
+	wg.Go(func() { poll(ctx, c, c.listDown, c.identifyDown) })
+	wg.Go(func() { poll(ctx, c, c.listDeleted, c.readDeleted) })
 	wg.Go(func() { c.repeat(ctx, statusInterval, c.fileChanged, c.checkDevices) })
 
 	known := map[string]*progress{}

@@ -11,18 +11,19 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 )
 
-// poll calls ask for each node for as long as list has it, with growing pauses, until ctx ends.
-func (c *Controller) poll(ctx context.Context, list func() []string, ask func(ctx context.Context, node string)) {
+// poll calls ask for each machine for as long as list has it, with growing pauses, until ctx ends. It asks at once for one
+// that is new to the list.
+func poll[Machine comparable](ctx context.Context, c *Controller, list func() []Machine, ask func(context.Context, Machine)) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
 	slots := make(chan struct{}, offReads)
-	keepAsking := func(node string, stop <-chan struct{}) {
+	keepAsking := func(machine Machine, stop <-chan struct{}) {
 		for calls := 1; ; calls++ {
 			slots <- struct{}{}
 			// Recover logs the panic.
 			_ = runner.Recover(klog.FromContext(ctx), c.metrics.panics, func() error {
-				ask(ctx, node)
+				ask(ctx, machine)
 				return nil
 			})
 			<-slots
@@ -37,20 +38,20 @@ func (c *Controller) poll(ctx context.Context, list func() []string, ask func(ct
 		}
 	}
 
-	stops := map[string]chan struct{}{}
+	stops := map[Machine]chan struct{}{}
 	c.repeat(ctx, tick, nil, func(context.Context) {
 		listed := sets.New(list()...)
-		for node, stop := range stops {
-			if !listed.Has(node) {
+		for machine, stop := range stops {
+			if !listed.Has(machine) {
 				close(stop)
-				delete(stops, node)
+				delete(stops, machine)
 			}
 		}
 
-		for node := range listed.Difference(sets.KeySet(stops)) {
+		for machine := range listed.Difference(sets.KeySet(stops)) {
 			stop := make(chan struct{})
-			stops[node] = stop
-			wg.Go(func() { keepAsking(node, stop) })
+			stops[machine] = stop
+			wg.Go(func() { keepAsking(machine, stop) })
 		}
 	})
 }

@@ -6,15 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/klog/v2"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/power"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/powerproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
@@ -33,30 +29,6 @@ const (
 	readOnInterval = 5 * time.Minute
 )
 
-// watchUnanswered reads the power of each node for as long as its port does not answer.
-func (c *Controller) watchUnanswered(ctx context.Context) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-
-	var watched sync.Map
-	slots := make(chan struct{}, offReads)
-	c.repeat(ctx, tick, nil, func(ctx context.Context) {
-		for _, name := range c.cfg.Evidence.Evidence().Unanswered {
-			key := c.watchOf(name)
-			if _, running := watched.LoadOrStore(key, true); !running {
-				wg.Go(func() {
-					defer watched.Delete(key)
-					// Recover logs the panic.
-					_ = runner.Recover(klog.FromContext(ctx), c.metrics.panics, func() error {
-						c.keepReading(ctx, key, slots)
-						return nil
-					})
-				})
-			}
-		}
-	})
-}
-
 // sinceLastRenewal identifies the period since the last renewal of a node's Lease. What a device has shown counts only within it.
 type sinceLastRenewal struct {
 	node      string
@@ -71,35 +43,33 @@ type watch struct {
 }
 
 func (c *Controller) watchOf(node string) watch {
-	return watch{sinceLastRenewal: c.silenceOf(node), isChecked: c.hasCheckedDevicesOf(node)}
+	w := watch{sinceLastRenewal: c.silenceOf(node), isChecked: c.hasCheckedDevicesOf(node)}
+	w.renewTime = w.renewTime.UTC() // so that == compares the instants
+	return w
 }
 
-// keepReading reads the power of a node, with growing pauses, until the watch ends or the node's port answers.
-func (c *Controller) keepReading(ctx context.Context, w watch, slots chan struct{}) {
-	lasts := func() bool {
-		current := c.watchOf(w.node)
-		isSame := current.renewTime.Equal(w.renewTime) && current.isChecked == w.isChecked
-		return isSame && slices.Contains(c.cfg.Evidence.Evidence().Unanswered, w.node)
+// listWatches returns the current watch of each node whose port does not answer.
+func (c *Controller) listWatches() (watches []watch) {
+	for _, name := range c.cfg.Evidence.Evidence().Unanswered {
+		watches = append(watches, c.watchOf(name))
+	}
+	return watches
+}
+
+// readUnanswered reads the power of a node, unless its watch has ended since it was listed.
+func (c *Controller) readUnanswered(ctx context.Context, w watch) {
+	node := c.getUnfenced(w.node)
+	lasts := c.watchOf(w.node) == w && slices.Contains(c.cfg.Evidence.Evidence().Unanswered, w.node)
+	if node == nil || !lasts {
+		return
 	}
 
-	for reads := 1; lasts(); reads++ {
-		slots <- struct{}{}
-		if node := c.getUnfenced(w.node); node != nil {
-			c.withinQuota(node, "watch since "+w.renewTime.String(), func() {
-				c.read(ctx, node, w.sinceLastRenewal)
-				if w.isChecked {
-					c.cfg.Evidence.NoteDeviceChecked(w.node, w.renewTime)
-				}
-			})
+	c.withinQuota(node, "watch since "+w.renewTime.String(), func() {
+		c.read(ctx, node, w.sinceLastRenewal)
+		if w.isChecked {
+			c.cfg.Evidence.NoteDeviceChecked(w.node, w.renewTime)
 		}
-		<-slots
-
-		select {
-		case <-ctx.Done():
-			return
-		case <-c.cfg.Clock.After(backoff.Exponential(rereadMin, rereadMax, reads)):
-		}
-	}
+	})
 }
 
 // read asks the node's devices whether its machine is off. If a reader says so, the node counts as failed, and
