@@ -60,27 +60,15 @@ func (c *clusterView) isAdverse(key volume.Key) bool {
 	return c.assumed.loses(key) || c.verdicts[key].State.Severity() >= volume.StateInaccessible.Severity()
 }
 
-// worstVerdicts returns one verdict for each key that is not cleared.
-func worstVerdicts(s Snapshot) map[volume.Key]volume.Verdict {
+// unclearedVerdicts returns the verdicts that still count, by their keys.
+func unclearedVerdicts(s Snapshot) map[volume.Key]volume.Verdict {
 	verdicts := map[volume.Key]volume.Verdict{}
 	for _, v := range s.Verdicts {
-		if s.Memory.clears(v) {
-			continue
-		}
-		if old, ok := verdicts[v.Key]; !ok || worse(v, old) {
+		if !s.Memory.clears(v) {
 			verdicts[v.Key] = v
 		}
 	}
 	return verdicts
-}
-
-// worse orders two verdicts with the same key. The more severe state wins; on a tie the unconfirmed
-// verdict does, so that uncertainty is kept.
-func worse(a, b volume.Verdict) bool {
-	if a.State != b.State {
-		return a.State.Severity() > b.State.Severity()
-	}
-	return !a.Confirmed && b.Confirmed
 }
 
 // detail formats the driver's reason and message, in parentheses.

@@ -10,20 +10,20 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/addonsserver"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/csiclienttest"
 )
 
 // acknowledges every fence.
 type acknowledges struct{}
 
-func (acknowledges) Fence(context.Context, csiaddons.Request) error { return nil }
+func (acknowledges) Fence(context.Context, addonsserver.Request) error { return nil }
 
-func (acknowledges) Unfence(context.Context, csiaddons.Request) error { return nil }
+func (acknowledges) Unfence(context.Context, addonsserver.Request) error { return nil }
 
-func (acknowledges) Fenced(context.Context, csiaddons.Request) ([]string, error) { return nil, nil }
+func (acknowledges) Fenced(context.Context, addonsserver.Request) ([]string, error) { return nil, nil }
 
 // W5: no mutating call reaches the driver once the lease has expired.
 func TestGuardedDriver(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/addonsserver"
 )
 
 const clusterID = "rook-ceph"
@@ -31,7 +32,7 @@ func checkRequest(parameters, secrets map[string]string) error {
 // fence is the network fence of csi-addons.
 type fence struct{ volumes backend }
 
-func (f fence) Fence(ctx context.Context, r csiaddons.Request) error {
+func (f fence) Fence(ctx context.Context, r addonsserver.Request) error {
 	ranges, err := rangesOf(r)
 	if err != nil {
 		return err
@@ -42,7 +43,7 @@ func (f fence) Fence(ctx context.Context, r csiaddons.Request) error {
 	return changeBlocklist(ctx, r.Secrets, "add", ranges)
 }
 
-func (fence) Unfence(ctx context.Context, r csiaddons.Request) error {
+func (fence) Unfence(ctx context.Context, r addonsserver.Request) error {
 	ranges, err := rangesOf(r)
 	if err != nil {
 		return err
@@ -50,11 +51,11 @@ func (fence) Unfence(ctx context.Context, r csiaddons.Request) error {
 	return changeBlocklist(ctx, r.Secrets, "rm", ranges)
 }
 
-func (fence) Fenced(context.Context, csiaddons.Request) ([]string, error) {
+func (fence) Fenced(context.Context, addonsserver.Request) ([]string, error) {
 	return nil, status.Error(codes.Unimplemented, "the driver lists no fences")
 }
 
-func rangesOf(r csiaddons.Request) (ranges []netip.Prefix, err error) {
+func rangesOf(r addonsserver.Request) (ranges []netip.Prefix, err error) {
 	for _, block := range r.CIDRs {
 		prefix, err := netip.ParsePrefix(block.CIDR)
 		if err != nil {
@@ -100,7 +101,7 @@ func registerAddons(s *grpc.Server, name string, onNode bool, f fence) {
 	if onNode {
 		capability = number(2)
 	}
-	for _, service := range csiaddons.Services(name, f) {
+	for _, service := range addonsserver.Services(name, f) {
 		if service.ServiceName == csiaddons.FenceService {
 			service.Methods = append(service.Methods, method("GetFenceClients", fenceClients))
 		} else {
@@ -118,7 +119,7 @@ func registerAddons(s *grpc.Server, name string, onNode bool, f fence) {
 type decoder func(any) error
 
 // request reads and checks a request of the fence service.
-func (decode decoder) request() (r csiaddons.Request, err error) {
+func (decode decoder) request() (r addonsserver.Request, err error) {
 	message, err := csiaddons.NewRequest()
 	if err == nil {
 		err = decode(message)

@@ -12,7 +12,7 @@ import (
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/addonsserver"
 )
 
 // Handler answers one call. The reply is a message of the call's type, nil, or
@@ -34,7 +34,7 @@ type Driver struct {
 	services []csi.PluginCapability_Service_Type
 	handlers map[string]Handler
 	requests map[string][]any
-	fence    csiaddons.Server
+	fence    addonsserver.Server
 	server   *grpc.Server
 	served   chan struct{}
 }
@@ -108,10 +108,10 @@ func (d *Driver) Handle(method string, h Handler) {
 }
 
 // FenceServer answers the calls of NetworkFence. Its methods Fence, Unfence and Fenced each take a FenceRequest.
-type FenceServer = csiaddons.Server
+type FenceServer = addonsserver.Server
 
 // FenceRequest has the CIDRs, Parameters and Secrets of a call.
-type FenceRequest = csiaddons.Request
+type FenceRequest = addonsserver.Request
 
 // ServeFence makes a driver that is started later serve NetworkFence of csi-addons.
 func (d *Driver) ServeFence(s FenceServer) {
@@ -146,7 +146,7 @@ func (d *Driver) Start() {
 	served := make(chan struct{})
 	d.mu.Lock()
 	if d.fence != nil {
-		for _, service := range csiaddons.Services(d.name, d.fence) {
+		for _, service := range addonsserver.Services(d.name, d.fence) {
 			server.RegisterService(service, d.fence)
 		}
 	}

@@ -41,7 +41,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/addonsserver"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/calls"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/capability"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/control"
@@ -204,7 +204,7 @@ func (d *Driver) services() (func(*grpc.Server), []string, error) {
 		register = append(register, func(s *grpc.Server) { csi.RegisterNodeServer(s, node.ExpansionOnly{}) })
 	}
 	if d.cfg.NetworkFence {
-		for _, service := range csiaddons.Services(d.cfg.Name, networkfence.Server{Store: d.store}) {
+		for _, service := range addonsserver.Services(d.cfg.Name, networkfence.Server{Store: d.store}) {
 			described = append(described, *service)
 			register = append(register, func(s *grpc.Server) { s.RegisterService(service, nil) })
 		}

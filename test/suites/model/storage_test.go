@@ -11,8 +11,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/addonsserver"
 )
 
 // driverSocket is a file for --csi-address to name. Nothing connects to it.
@@ -46,7 +46,7 @@ func (s *storage) serve() (stop func()) {
 	server := grpc.NewServer()
 	csi.RegisterIdentityServer(server, s)
 	csi.RegisterControllerServer(server, s)
-	for _, service := range csiaddons.Services(blockDriver, s) {
+	for _, service := range addonsserver.Services(blockDriver, s) {
 		server.RegisterService(service, s)
 	}
 	go server.Serve(s.socket)
@@ -187,7 +187,7 @@ func (s *storage) hangIf(ctx context.Context, isAbout func(*machine) bool) error
 	return ctx.Err()
 }
 
-func (s *storage) Fence(ctx context.Context, r csiaddons.Request) error {
+func (s *storage) Fence(ctx context.Context, r addonsserver.Request) error {
 	if err := s.checkQuorum(); err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (s *storage) Fence(ctx context.Context, r csiaddons.Request) error {
 	return s.w.awaitFence(ctx, func() time.Duration { return s.block(cidrs) })
 }
 
-func (s *storage) Unfence(_ context.Context, r csiaddons.Request) error {
+func (s *storage) Unfence(_ context.Context, r addonsserver.Request) error {
 	if err := s.checkQuorum(); err != nil {
 		return err
 	}
@@ -213,7 +213,7 @@ func (s *storage) Unfence(_ context.Context, r csiaddons.Request) error {
 	return nil
 }
 
-func (s *storage) Fenced(context.Context, csiaddons.Request) (cidrs []string, _ error) {
+func (s *storage) Fenced(context.Context, addonsserver.Request) (cidrs []string, _ error) {
 	s.w.do(func() { cidrs = sets.List(s.blocked) })
 	return cidrs, nil
 }

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/addonsserver"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"
 )
 
@@ -16,12 +16,14 @@ import (
 type Server struct{ Store *state.Store }
 
 // Fence returns once no operation from the nodes is in flight.
-func (s Server) Fence(ctx context.Context, r csiaddons.Request) error { return s.set(ctx, r, true) }
+func (s Server) Fence(ctx context.Context, r addonsserver.Request) error { return s.set(ctx, r, true) }
 
 // Unfence undoes Fence.
-func (s Server) Unfence(ctx context.Context, r csiaddons.Request) error { return s.set(ctx, r, false) }
+func (s Server) Unfence(ctx context.Context, r addonsserver.Request) error {
+	return s.set(ctx, r, false)
+}
 
-func (s Server) set(ctx context.Context, r csiaddons.Request, refused bool) error {
+func (s Server) set(ctx context.Context, r addonsserver.Request, refused bool) error {
 	cluster := r.Parameters["clusterID"]
 	if cluster == "" || len(r.CIDRs) == 0 {
 		return status.Error(codes.InvalidArgument, "the parameter clusterID, or the cidrs, are missing")
@@ -34,7 +36,7 @@ func (s Server) set(ctx context.Context, r csiaddons.Request, refused bool) erro
 }
 
 // Fenced lists what the storage cluster refuses.
-func (s Server) Fenced(_ context.Context, r csiaddons.Request) ([]string, error) {
+func (s Server) Fenced(_ context.Context, r addonsserver.Request) ([]string, error) {
 	cidrs, err := s.Store.NetworkFences(r.Parameters["clusterID"])
 	return cidrs, failure(err)
 }

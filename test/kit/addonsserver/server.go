@@ -1,4 +1,5 @@
-package csiaddons
+// Package addonsserver serves the network fence of csi-addons for simulated drivers.
+package addonsserver
 
 import (
 	"context"
@@ -10,6 +11,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
 )
 
 // Server fences, for simulated drivers.
@@ -59,13 +62,13 @@ func Services(name string, s Server) []*grpc.ServiceDesc {
 	capabilities := raw(field(nil, 1, field(nil, 3, []byte{1 << 3, 1})))
 	identity := raw(field(nil, 1, []byte(name)))
 	return []*grpc.ServiceDesc{
-		{ServiceName: FenceService, HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{
-			method(FenceService, FenceMethod, acknowledged(s.Fence)), method(FenceService, UnfenceMethod, acknowledged(s.Unfence)),
-			method(FenceService, ListMethod, list),
+		{ServiceName: csiaddons.FenceService, HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{
+			method(csiaddons.FenceService, csiaddons.FenceMethod, acknowledged(s.Fence)), method(csiaddons.FenceService, csiaddons.UnfenceMethod, acknowledged(s.Unfence)),
+			method(csiaddons.FenceService, csiaddons.ListMethod, list),
 		}},
-		{ServiceName: IdentityService, HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{
-			method(IdentityService, IdentityMethod, func(context.Context, proto.Message) (proto.Message, error) { return identity, nil }),
-			method(IdentityService, CapabilitiesMethod, func(context.Context, proto.Message) (proto.Message, error) { return capabilities, nil }),
+		{ServiceName: csiaddons.IdentityService, HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{
+			method(csiaddons.IdentityService, csiaddons.IdentityMethod, func(context.Context, proto.Message) (proto.Message, error) { return identity, nil }),
+			method(csiaddons.IdentityService, csiaddons.CapabilitiesMethod, func(context.Context, proto.Message) (proto.Message, error) { return capabilities, nil }),
 		}},
 	}
 }
@@ -74,7 +77,7 @@ func Services(name string, s Server) []*grpc.ServiceDesc {
 func method(service, name string, do func(context.Context, proto.Message) (proto.Message, error)) grpc.MethodDesc {
 	handle := func(ctx context.Context, request any) (any, error) { return do(ctx, request.(proto.Message)) }
 	return grpc.MethodDesc{MethodName: name, Handler: func(srv any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
-		request, err := NewRequest()
+		request, err := csiaddons.NewRequest()
 		if err != nil {
 			return nil, err
 		}
