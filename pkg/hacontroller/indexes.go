@@ -13,7 +13,6 @@ import (
 	"k8s.io/client-go/informers"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
-	volumehelpers "k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
@@ -163,8 +162,7 @@ func (hac *HAController) volumeOfClaim(namespace, name string) string {
 
 	if hac.caches.pvLister != nil {
 		pv, err := hac.caches.pvLister.Get(claim.Spec.VolumeName)
-		bound := err == nil && pv.Spec.ClaimRef != nil
-		if bound && !volumehelpers.IsVolumeBoundToClaim(pv, claim) {
+		if err == nil && slices.Contains([]kube.Binding{kube.ToOtherClaim, kube.ToEarlierClaim}, kube.BindingOf(pv, claim)) {
 			return ""
 		}
 	}

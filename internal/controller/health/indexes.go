@@ -72,7 +72,7 @@ func (l *listers) claimOf(name string) *v1.PersistentVolumeClaim {
 	}
 
 	claim, err := l.claims.PersistentVolumeClaims(pv.Spec.ClaimRef.Namespace).Get(pv.Spec.ClaimRef.Name)
-	if err != nil || !boundTo(pv, claim) {
+	if err != nil || !areBound(pv, claim) {
 		return nil
 	}
 	return claim

@@ -107,18 +107,15 @@ func volumeOfPod(pod *v1.Pod, name string, known objects) (pv *v1.PersistentVolu
 	if pv == nil {
 		return nil, true
 	}
-	if !boundTo(pv, claim) {
+	if !areBound(pv, claim) {
 		return nil, false
 	}
 	return pv, false
 }
 
-// boundTo reports whether the volume and the claim refer to each other. Unlike IsVolumeBoundToClaim of
-// component-helpers, it requires the UID.
-func boundTo(pv *v1.PersistentVolume, claim *v1.PersistentVolumeClaim) bool {
-	ref := pv.Spec.ClaimRef
-	return ref != nil && ref.UID == claim.UID && ref.Namespace == claim.Namespace && ref.Name == claim.Name &&
-		claim.Spec.VolumeName == pv.Name
+// areBound reports whether the volume and the claim refer to each other.
+func areBound(pv *v1.PersistentVolume, claim *v1.PersistentVolumeClaim) bool {
+	return kube.BindingOf(pv, claim) == kube.ToThisClaim && claim.Spec.VolumeName == pv.Name
 }
 
 func isEphemeral(pod *v1.Pod, name string) bool {

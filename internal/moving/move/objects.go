@@ -70,12 +70,7 @@ func (r Reader) VolumeOf(claim *v1.PersistentVolumeClaim) *v1.PersistentVolume {
 	}
 
 	pv := r.Volume(claim.Spec.VolumeName)
-	if pv == nil || pv.Spec.ClaimRef == nil {
-		return pv
-	}
-
-	// A claim can name any PersistentVolume, also another user's. No kubelet mounts one that is bound to another claim.
-	if ref := pv.Spec.ClaimRef; ref.Namespace != claim.Namespace || ref.Name != claim.Name {
+	if pv == nil || kube.BindingOf(pv, claim) == kube.ToOtherClaim {
 		return nil
 	}
 	return pv
