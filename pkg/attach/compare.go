@@ -51,7 +51,7 @@ func (c *Controller) compareOnce(ctx context.Context) {
 	for _, key := range f.changed {
 		klog.FromContext(ctx).Info("The driver lists a volume as detached, twice in a row", "volume", key.Handle, "node", key.Node, "state", c.ledger.state(key))
 		c.metrics.repaired.Inc()
-		c.enqueue(item{key: key}, true)
+		c.enqueue(item{key: key}, withoutBackoff)
 	}
 	for _, key := range f.contradicted {
 		c.reportContradiction(ctx, key)
@@ -160,7 +160,7 @@ func (l *ledger) applyList(isMissing func(*keyEntry) bool, began time.Time) find
 
 			key := volume.Key{Handle: handle, Node: e.node}
 			f.changed = append(f.changed, key)
-			f.wake = append(f.wake, v.wake(true)...)
+			f.wake = append(f.wake, v.wake(stateChanged)...)
 			if e.history.repairs == repairsInVain+1 {
 				f.contradicted = append(f.contradicted, key)
 			}

@@ -225,7 +225,7 @@ func (c *Controller) resync(ctx context.Context) {
 	for runner.Sleep(ctx, c.cfg.Clock, c.cfg.ResyncInterval) {
 		for _, k := range c.ledger.outOfSync() {
 			klog.FromContext(ctx).V(2).Info("Requeuing a volume that differs from its desired state", "volume", k.Handle, "node", k.Node)
-			c.enqueue(item{key: k}, false)
+			c.enqueue(item{key: k}, keepBackoff)
 		}
 	}
 }

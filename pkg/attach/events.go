@@ -78,7 +78,7 @@ func (c *Controller) reportHoldOff(ctx context.Context, s step) error {
 // reportRecord reports that a fence record has blocked a VolumeAttachment for recordReportDelay.
 func (c *Controller) reportRecord(ctx context.Context, it item, s step) {
 	err := recordError(s.va)
-	fresh, writeErr := c.reportError(ctx, s.va, false, err)
+	fresh, writeErr := c.reportError(ctx, s.va, asAttachError, err)
 	if writeErr != nil {
 		c.backOff(c.queues.attach, it, writeErr)
 		return

@@ -67,7 +67,7 @@ func (c *Controller) fence(ctx context.Context, va *storagev1.VolumeAttachment) 
 		return err
 	}
 	// Nothing else queues a key without a VolumeAttachment, so it would never expire.
-	defer c.enqueue(item{key: res.key}, false)
+	defer c.enqueue(item{key: res.key}, keepBackoff)
 	defer lock.release()
 
 	// The driver has already acknowledged a fence of this volume on this node.

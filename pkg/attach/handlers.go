@@ -72,14 +72,14 @@ func (c *Controller) onAttachmentGone(va *storagev1.VolumeAttachment) {
 	c.queues.forget(item{uid: va.UID})
 	c.manualDetaches.forget(va.UID)
 	if resolved {
-		c.enqueue(item{key: key}, true)
+		c.enqueue(item{key: key}, withoutBackoff)
 		if !c.Holds(key.Handle) {
 			c.cfg.Released(key.Handle)
 		}
 	}
 
 	if pv, err := c.pvs.Get(pvName(va)); err == nil && c.pvFinalizerObsolete(pv) {
-		c.enqueue(item{pv: pv.Name}, true)
+		c.enqueue(item{pv: pv.Name}, withoutBackoff)
 	}
 }
 
@@ -91,15 +91,15 @@ func (c *Controller) onPVChange(before, pv *v1.PersistentVolume) {
 	}
 
 	if c.pvFinalizerObsolete(pv) {
-		c.enqueue(item{pv: pv.Name}, false)
+		c.enqueue(item{pv: pv.Name}, keepBackoff)
 	}
 
 	for _, uid := range c.ledger.usersOf(pv.Name) {
 		switch _, key, resolved, ok := c.ledger.lookup(uid); {
 		case ok && !resolved && !c.cfg.Trivial:
-			c.enqueue(item{uid: uid}, true)
+			c.enqueue(item{uid: uid}, withoutBackoff)
 		case resolved && before == nil:
-			c.enqueue(item{key: key}, true)
+			c.enqueue(item{key: key}, withoutBackoff)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func (c *Controller) onNodeChange(before, after *v1.Node) {
 
 	for _, k := range c.manualDetaches.delayedOn(before.Name) {
 		if after == nil || !c.uses(after, k.Handle) {
-			c.enqueue(item{key: k}, false)
+			c.enqueue(item{key: k}, keepBackoff)
 		}
 	}
 }
@@ -139,6 +139,6 @@ func (c *Controller) onCSINodeChange(before, after *storagev1.CSINode) {
 // enqueueNode queues the node's pending keys and resets their backoff.
 func (c *Controller) enqueueNode(node string) {
 	for _, k := range c.ledger.pendingOn(node) {
-		c.enqueue(item{key: k}, true)
+		c.enqueue(item{key: k}, withoutBackoff)
 	}
 }

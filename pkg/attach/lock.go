@@ -234,7 +234,7 @@ func (l *ledger) lockForFence(ctx context.Context, k volume.Key, f facts, now fu
 	v.fences++
 	defer func() {
 		v.fences--
-		wake := v.wake(false)
+		wake := v.wake(onlyUnlocked)
 		l.prune(k)
 		l.mu.Unlock()
 		requeue(wake)
@@ -367,6 +367,9 @@ func (c *keyLock) release() {
 	l.mu.Unlock()
 	requeue(wake)
 }
+
+// Values of the argument changed of wake.
+const stateChanged, onlyUnlocked = true, false
 
 // wake removes and returns the lock waiters and, if changed, the state waiters. Without that
 // distinction, two items blocked by a third would wake each other forever.

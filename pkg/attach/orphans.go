@@ -125,7 +125,7 @@ func (c *Controller) detachOrphans(ctx context.Context, confirmed []orphan, pvs 
 
 		added := c.ledger.addOrphan(o, pvs[o.key.Handle])
 		if added {
-			c.enqueue(item{key: o.key}, true)
+			c.enqueue(item{key: o.key}, withoutBackoff)
 		}
 	}
 	return nil

@@ -53,6 +53,9 @@ func (c *Controller) checkLeader() error {
 	return nil
 }
 
+// Values of the argument exact of patchVA.
+const thisVersion, anyVersion = true, false
+
 // patchVA merge-patches a VolumeAttachment and records the result in the ledger. The UID is a
 // precondition and, if exact, so is the resource version. Finalizer patches must be exact, because a
 // merge patch replaces the whole list.
@@ -100,7 +103,7 @@ func (c *Controller) writeIntent(ctx context.Context, va *storagev1.VolumeAttach
 	}
 
 	c.ledger.setIntent(va.UID, true)
-	got, err := c.patchVA(ctx, va, true, meta, nil)
+	got, err := c.patchVA(ctx, va, thisVersion, meta, nil)
 	if err != nil {
 		// After any other error the finalizer may have been written, so the ledger keeps the intent.
 		if !had && refusedWrite(err) {
@@ -119,7 +122,7 @@ func (c *Controller) markUncertain(ctx context.Context, va *storagev1.VolumeAtta
 		return nil
 	}
 
-	if _, err := c.patchVA(ctx, va, false, object{"annotations": object{AnnotationDoubt: call}}, nil); err != nil {
+	if _, err := c.patchVA(ctx, va, anyVersion, object{"annotations": object{AnnotationDoubt: call}}, nil); err != nil {
 		return fmt.Errorf("marking the attachment as uncertain: %w", err)
 	}
 	return nil
@@ -131,7 +134,7 @@ func (c *Controller) clearUncertain(ctx context.Context, va *storagev1.VolumeAtt
 		return nil
 	}
 
-	if _, err := c.patchVA(ctx, va, false, object{"annotations": object{AnnotationDoubt: nil}}, nil); err != nil {
+	if _, err := c.patchVA(ctx, va, anyVersion, object{"annotations": object{AnnotationDoubt: nil}}, nil); err != nil {
 		return fmt.Errorf("the volume is attached, but clearing its uncertain state failed: %w", err)
 	}
 	return nil

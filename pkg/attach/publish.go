@@ -103,7 +103,7 @@ func (c *Controller) resolveUsers(pv *v1.PersistentVolume) (found bool) {
 	for _, va := range c.ledger.unresolvedUsersOf(pv.Name) {
 		if res, err := c.resolve(va); err == nil {
 			c.ledger.observe(va, res)
-			c.enqueue(item{key: res.key}, true)
+			c.enqueue(item{key: res.key}, withoutBackoff)
 			found = true
 		}
 	}

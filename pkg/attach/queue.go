@@ -79,6 +79,9 @@ func (q *queue) route(it item) {
 	q.Add(it)
 }
 
+// Values of the argument resetBackoff of enqueue.
+const withoutBackoff, keepBackoff = true, false
+
 // enqueue adds an item to the queue where it most likely belongs; reconcileKey corrects a wrong guess.
 func (c *Controller) enqueue(it item, resetBackoff bool) {
 	if resetBackoff {

@@ -242,7 +242,7 @@ func (c *Controller) reconcileAttachment(ctx context.Context, it item) {
 	case c.cfg.Trivial:
 		c.reconcileTrivial(ctx, it, va)
 	case resolved:
-		c.enqueue(item{key: key}, false)
+		c.enqueue(item{key: key}, keepBackoff)
 	default:
 		c.reconcileUnresolved(ctx, it, va)
 	}
@@ -255,7 +255,7 @@ func (c *Controller) reconcileUnresolved(ctx context.Context, it item, va *stora
 	if err == nil {
 		c.queues.forget(it)
 		c.ledger.observe(va, res)
-		c.enqueue(item{key: res.key}, true)
+		c.enqueue(item{key: res.key}, withoutBackoff)
 		return
 	}
 
@@ -269,7 +269,7 @@ func (c *Controller) reconcileUnresolved(ctx context.Context, it item, va *stora
 	if c.firstTransientError(it, err) {
 		c.backOff(c.queues.attach, it, err)
 		if _, err := c.resolve(va); err == nil {
-			c.enqueue(it, true) // the PersistentVolume's event came too early to reset this backoff
+			c.enqueue(it, withoutBackoff) // the PersistentVolume's event came too early to reset this backoff
 		}
 		return
 	}
@@ -310,7 +310,7 @@ func (c *Controller) patchTrivial(ctx context.Context, va *storagev1.VolumeAttac
 			return fmt.Errorf("marking it attached: %w", err)
 		}
 	case va.DeletionTimestamp != nil && slices.Contains(va.Finalizers, c.finalizer):
-		_, err := c.patchVA(ctx, va, true, object{"finalizers": without(va.Finalizers, c.finalizer)}, nil)
+		_, err := c.patchVA(ctx, va, thisVersion, object{"finalizers": without(va.Finalizers, c.finalizer)}, nil)
 		if err != nil {
 			return fmt.Errorf("removing finalizer: %w", err)
 		}

@@ -24,6 +24,9 @@ func volumeError(now metav1.Time, err error) *storagev1.VolumeError {
 	return verr
 }
 
+// Values of the argument detach of reportError.
+const asAttachError = false
+
 // reportError writes an error to the status and records an event, unless the status already has it.
 func (c *Controller) reportError(ctx context.Context, va *storagev1.VolumeAttachment, detach bool, err error) (fresh bool, writeErr error) {
 	known := va.Status.AttachError
@@ -58,7 +61,7 @@ func (c *Controller) reportAttempt(ctx context.Context, va *storagev1.VolumeAtta
 
 	// An explicit null clears the code of an earlier error.
 	patch := object{"time": verr.Time, "message": verr.Message, "errorCode": verr.ErrorCode}
-	_, writeErr = c.patchVA(ctx, va, false, nil, object{field: patch}, "status")
+	_, writeErr = c.patchVA(ctx, va, anyVersion, nil, object{field: patch}, "status")
 	if apierrors.IsNotFound(writeErr) || apierrors.IsConflict(writeErr) {
 		return true, nil // deleted or recreated
 	}
@@ -84,6 +87,6 @@ func (c *Controller) commit(ctx context.Context, va *storagev1.VolumeAttachment,
 	if len(fields) == 0 {
 		st["attachmentMetadata"] = nil
 	}
-	_, err := c.patchVA(ctx, va, false, nil, st, "status")
+	_, err := c.patchVA(ctx, va, anyVersion, nil, st, "status")
 	return err
 }

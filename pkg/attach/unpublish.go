@@ -77,7 +77,7 @@ func (c *Controller) unpublish(ctx context.Context, lock *keyLock) error {
 	c.metrics.operations.WithLabelValues("unpublish", string(outcome)).Inc()
 
 	for _, key := range lock.invalidateAliases(nodeID) {
-		c.enqueue(item{key: key}, true)
+		c.enqueue(item{key: key}, withoutBackoff)
 	}
 
 	switch {
@@ -145,7 +145,7 @@ func (c *Controller) removeFinalizer(ctx context.Context, lock *keyLock) error {
 	}
 
 	if slices.Contains(va.Finalizers, c.finalizer) {
-		got, err := c.patchVA(ctx, va, true, object{"finalizers": without(va.Finalizers, c.finalizer)}, nil)
+		got, err := c.patchVA(ctx, va, thisVersion, object{"finalizers": without(va.Finalizers, c.finalizer)}, nil)
 		if err != nil {
 			return fmt.Errorf("removing finalizer: %w", err)
 		}
@@ -158,7 +158,7 @@ func (c *Controller) removeFinalizer(ctx context.Context, lock *keyLock) error {
 		return nil
 	}
 
-	_, err := c.patchVA(ctx, va, false, nil, object{"attached": false, "detachError": nil, "attachmentMetadata": nil}, "status")
+	_, err := c.patchVA(ctx, va, anyVersion, nil, object{"attached": false, "detachError": nil, "attachmentMetadata": nil}, "status")
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("the volume is detached, but updating the status failed: %w", err)
 	}

@@ -29,11 +29,14 @@ const (
 //
 // Call Connect before Run, not concurrently.
 func (c *Client) Connect(ctx context.Context) error {
-	if err := c.connect(ctx, false); err != nil {
+	if err := c.connect(ctx, stopAtPermanentProblem); err != nil {
 		return fmt.Errorf("connecting to the CSI driver: %w", err)
 	}
 	return nil
 }
+
+// Values of the argument retryPermanent of connect.
+const retryAnyProblem, stopAtPermanentProblem = true, false
 
 // connect retries until it succeeds or ctx ends. A permanent problem also ends it, unless
 // retryPermanent is set.
@@ -138,7 +141,7 @@ func (c *Client) Run(ctx context.Context) error {
 		s := c.current()
 		if s == nil {
 			// It fails only when the loop ends anyway.
-			_ = c.connect(ctx, true)
+			_ = c.connect(ctx, retryAnyProblem)
 			continue
 		}
 		c.watch(ctx, s)

@@ -209,7 +209,7 @@ func TestOperationResumesARecordOnItsOwn(t *testing.T) {
 		for _, name := range []string{"p", "va-a-n1", "va-b-n1"} {
 			s.exists(name, false)
 		}
-		if len(s.fencer.fenced) != 2 || !hold.Of(s.node(), driver).Covers([]string{"a", "b"}, true) {
+		if len(s.fencer.fenced) != 2 || !hold.Of(s.node(), driver).CoversAsFenced([]string{"a", "b"}) {
 			t.Errorf("fenced %q, node %+v", s.fencer.fenced, s.node())
 		}
 	})

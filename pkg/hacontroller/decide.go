@@ -256,14 +256,14 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 		now:         hac.clock.Now(),
 		responds:    l.responds(),
 		stale:       l.isBack() && op.isForFailedNode(),
-		noForce:     hac.applyRule(op, l, true),
+		noForce:     hac.applyRule(op, l, ifPodsDoNotStop),
 		awaitsPeers: hac.awaitsPeers(op, l),
 		unattached:  !op.hasAttachments(),
 		attachments: len(op.vas),
 		leftover:    len(op.planned) == 0,
 		missing:     op.record == nil && op.incomplete,
 		// A Node that does not exist cannot be held, and nothing is scheduled there.
-		held: l.node == nil || l.hold.Covers(op.pvs, hac.needsFencedHold(l, op)),
+		held: l.node == nil || hac.isHeldFor(l, op),
 	}
 
 	if op.record == nil {

@@ -27,26 +27,11 @@ const (
 // same key. The patched Node counts as a live read, so the waiting operations get their next step
 // right away.
 func (hac *HAController) holdNode(ctx context.Context, l *live, ops []*operation) error {
-	var waiting []*operation
-	for _, op := range ops {
-		if op.next.denied {
-			op.progress.holds = 0 // the hold is released, not lost
-		}
-		if op.next.step != stepHold {
-			continue
-		}
-
-		// Another controller may remove each hold at once: that must not become a hot loop.
-		if pause := op.progress.nextHold.Sub(hac.clock.Now()); pause > 0 && !l.hold.Covers(op.pvs, false) {
-			op.next.wait = pause
-			continue
-		}
-		waiting = append(waiting, op)
-	}
-
+	waiting := hac.listDueForHold(l, ops)
 	if len(waiting) == 0 {
 		return nil
 	}
+
 	more, err := hac.volumesToHold(ctx, waiting)
 	if err != nil {
 		return err
@@ -68,21 +53,7 @@ func (hac *HAController) holdNode(ctx context.Context, l *live, ops []*operation
 	l.putNode(node, hac.drivers.Name())
 
 	for _, op := range waiting {
-		p := op.progress
-		pause := retryBase
-		if !holdBefore.Covers(op.pvs, false) {
-			if p.holds > 0 {
-				hac.refuse(ctx, node, holdLost, RefusedEventReason)
-			}
-			pause = backoff.Exponential(holdRetryBase, holdRetryMax, p.holds+1)
-			p.nextHold = hac.clock.Now().Add(pause)
-			p.holds++
-		}
-		hac.reached(ctx, p, op.pvs, MilestoneHeld)
-		op.next = decide(hac.viewOf(op, l))
-		if op.next.step == stepHold {
-			op.next.wait = pause // a webhook has dropped the hold, or the node was rebooted
-		}
+		hac.noteHeld(ctx, l, op, holdBefore)
 	}
 
 	if l.responds() != responded {
@@ -93,6 +64,52 @@ func (hac *HAController) holdNode(ctx context.Context, l *live, ops []*operation
 		}
 	}
 
+	hac.reportHold(before, node)
+	return nil
+}
+
+// listDueForHold returns the operations whose next step is a hold, and makes those wait whose last one was removed.
+func (hac *HAController) listDueForHold(l *live, ops []*operation) (waiting []*operation) {
+	for _, op := range ops {
+		if op.next.denied {
+			op.progress.holds = 0 // the hold is released, not lost
+		}
+		if op.next.step != stepHold {
+			continue
+		}
+
+		// Another controller may remove each hold at once: that must not become a hot loop.
+		if pause := op.progress.nextHold.Sub(hac.clock.Now()); pause > 0 && !l.hold.Covers(op.pvs) {
+			op.next.wait = pause
+			continue
+		}
+		waiting = append(waiting, op)
+	}
+	return waiting
+}
+
+// noteHeld decides an operation's next step after its hold was written. holdBefore is the node's hold until then.
+func (hac *HAController) noteHeld(ctx context.Context, l *live, op *operation, holdBefore hold.Hold) {
+	p := op.progress
+	pause := retryBase
+	if !holdBefore.Covers(op.pvs) {
+		if p.holds > 0 {
+			hac.refuse(ctx, l.node, holdLost, RefusedEventReason)
+		}
+		pause = backoff.Exponential(holdRetryBase, holdRetryMax, p.holds+1)
+		p.nextHold = hac.clock.Now().Add(pause)
+		p.holds++
+	}
+
+	hac.reached(ctx, p, op.pvs, MilestoneHeld)
+	op.next = decide(hac.viewOf(op, l))
+	if op.next.step == stepHold {
+		op.next.wait = pause // a webhook has dropped the hold, or the node was rebooted
+	}
+}
+
+// reportHold records the events of a new or extended hold. before is the Node without that change.
+func (hac *HAController) reportHold(before, node *v1.Node) {
 	if !hold.Exists(before, hac.drivers.Name()) {
 		hac.event(node, v1.EventTypeWarning, HeldEventReason,
 			"Pods are kept off this node, since volumes of %s are being moved off it", hac.drivers)
@@ -102,7 +119,6 @@ func (hac *HAController) holdNode(ctx context.Context, l *live, ops []*operation
 			"Removed annotation %s (%s): more volumes were held or fenced after it was set. Check the node again, then annotate it again",
 			volume.AnnotationUnfence, reason)
 	}
-	return nil
 }
 
 // volumesToHold lists the volumes of a node's operations. A fence of the whole node also cuts off those of the
@@ -154,4 +170,13 @@ func (hac *HAController) handleOf(ctx context.Context, name string) (volume.Hand
 		return hac.drivers.Join(source.Driver, source.VolumeHandle), nil
 	}
 	return "", err
+}
+
+// isHeldFor reports whether the node's hold suffices for an operation's next step. It must name the volumes as fenced
+// before the fence is set, or a crash in between would let them return to a node that still has their old mounts.
+func (hac *HAController) isHeldFor(l *live, op *operation) bool {
+	if hac.needsFencedHold(l, op) {
+		return l.hold.CoversAsFenced(op.pvs)
+	}
+	return l.hold.Covers(op.pvs)
 }

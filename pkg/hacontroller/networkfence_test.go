@@ -220,7 +220,7 @@ func TestNetworkFenceHoldsAllVolumesThatItCutsOff(t *testing.T) {
 			}
 			s.start(fence)
 			s.signal("a")
-			if got := hold.Of(s.node(), driver).Covers([]string{"a", "b"}, true); got != network {
+			if got := hold.Of(s.node(), driver).CoversAsFenced([]string{"a", "b"}); got != network {
 				t.Errorf("network fence: %v, both held as fenced: %v", network, got)
 			}
 			close(s.fencer.hang)

@@ -120,7 +120,7 @@ func TestHoldHasAllVolumesBehindOneBlocklist(t *testing.T) {
 			s.start(WithDrivers(volume.ClusterDrivers(nil, nil)), WithFencer(nil), WithOfferedFence(offer, s.fencer))
 			s.signal("a")
 			s.exists("p", false)
-			if h := hold.Of(s.node(), volume.ClusterName); h.Covers([]string{"b"}, true) != want {
+			if h := hold.Of(s.node(), volume.ClusterName); h.CoversAsFenced([]string{"b"}) != want {
 				t.Errorf("the hold has %v", h.Record.Volumes)
 			}
 		})

@@ -231,7 +231,7 @@ func TestWideFenceHoldsOnlyTheVolumesOfItsDriver(t *testing.T) {
 		s.client.Add(append(aVolume("b"), foreign)...)
 		s.start(allDrivers, s.offerForAll(volume.ScopeDriver))
 		s.signal("a")
-		if h := hold.Of(s.node(), volume.ClusterName); !h.Covers([]string{"a", "b"}, true) || h.Lists("c") {
+		if h := hold.Of(s.node(), volume.ClusterName); !h.CoversAsFenced([]string{"a", "b"}) || h.Lists("c") {
 			t.Errorf("the hold is %+v", h.Record)
 		}
 	})

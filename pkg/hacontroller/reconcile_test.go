@@ -38,7 +38,7 @@ func TestMoveOffAFailedNode(t *testing.T) {
 			t.Errorf("steps (-want +got):\n%s", diff)
 		}
 		node := s.node()
-		if !hold.Of(node, driver).Covers([]string{"a"}, true) || node.Spec.Taints[0].Key != "foreign" {
+		if !hold.Of(node, driver).CoversAsFenced([]string{"a"}) || node.Spec.Taints[0].Key != "foreign" {
 			t.Errorf("node is not held as it should be: %+v", node)
 		}
 		s.wantEvents(1, "ForceDeleted p ", "ForceDetached va-a-n1 ", "FailoverHold n1 ", "FailoverDone n1 ")
@@ -113,7 +113,7 @@ func TestOperationFencesWhatDidNotStopInTime(t *testing.T) {
 			"patch pods/status p", "delete pods p uid-p",
 			"delete volumeattachments va-a-n1 uid-va-a-n1",
 		)
-		if !hold.Of(s.node(), driver).Covers([]string{"a"}, true) {
+		if !hold.Of(s.node(), driver).CoversAsFenced([]string{"a"}) {
 			t.Error("the fenced volume is not held as one")
 		}
 	})

@@ -56,14 +56,14 @@ func TestEmptyVolumesInUseReleasesNoFencedVolume_A1(t *testing.T) {
 		s.editNode(func(n *v1.Node) { setReady(n); unuse(n) })
 		advance(time.Hour)
 		s.held(true)
-		if !hold.Of(s.node(), driver).Covers([]string{"a"}, true) || s.fencer.lifted() != 0 {
+		if !hold.Of(s.node(), driver).CoversAsFenced([]string{"a"}) || s.fencer.lifted() != 0 {
 			t.Error("the node counts as clean")
 		}
 		s.healthy.Store(false)
 		s.editNode(func(n *v1.Node) { n.Status.NodeInfo.BootID = "boot-2" })
 		synctest.Wait()
 		s.held(true)
-		if hold.Of(s.node(), driver).Covers([]string{"a"}, true) || s.fencer.lifted() != 0 {
+		if hold.Of(s.node(), driver).CoversAsFenced([]string{"a"}) || s.fencer.lifted() != 0 {
 			t.Error("the reboot is not kept on the node, or it was unfenced before the volume has recovered")
 		}
 		s.healthy.Store(true)
@@ -387,7 +387,7 @@ func TestRecreatedNodeIsHeldAgain(t *testing.T) {
 			advance(time.Minute)
 			s.stop()
 			s.held(want)
-			if hold.Of(s.node(), driver).Covers([]string{"a"}, true) != want {
+			if hold.Of(s.node(), driver).CoversAsFenced([]string{"a"}) != want {
 				t.Errorf("the annotations are %v", s.node().Annotations)
 			}
 		})

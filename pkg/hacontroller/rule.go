@@ -36,7 +36,7 @@ func (hac *HAController) findVeto(op *operation, l *live) (*v1.Pod, move.Finding
 		}
 	}
 
-	return nil, move.Finding{Reason: hac.applyRule(op, l, false)}
+	return nil, move.Finding{Reason: hac.applyRule(op, l, ifPodsStop)}
 }
 
 // checkScope returns why the strict scope must not touch pod, or "".
@@ -46,6 +46,9 @@ func (hac *HAController) checkScope(pod *v1.Pod) Reason {
 	}
 	return cmp.Or(move.CheckOwnScope(pod), move.CheckOwner(pod)).Reason
 }
+
+// Values of the argument stuck of applyRule.
+const ifPodsDoNotStop, ifPodsStop = true, false
 
 // applyRule returns why the operation's pods cannot leave in the node's current state, or "". stuck asks
 // whether they could if they did not stop.

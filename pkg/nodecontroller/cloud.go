@@ -110,7 +110,7 @@ func (nc *NodeController) deleteIfGone(node *v1.Node) error {
 		return fmt.Errorf("deleting node %s: %w", node.Name, err)
 	}
 	nc.event(node, v1.EventTypeNormal, ReasonNodeDeleted, "The node was deleted, since the cloud no longer has its instance %s", node.Spec.ProviderID)
-	return nc.removePods(node, false, "")
+	return nc.removePods(node, byDeletion, "")
 }
 
 // instanceExists reports whether the cloud has the node's instance, running or stopped. It returns true

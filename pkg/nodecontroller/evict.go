@@ -97,13 +97,16 @@ func (nc *NodeController) evictNode(node *v1.Node) error {
 		return nil
 	}
 	if h.responding {
-		return nc.removePods(node, true, v1.TaintNodeNotReady)
+		return nc.removePods(node, byEviction, v1.TaintNodeNotReady)
 	}
 	if renewed, err := nc.renewed(node); err != nil || renewed {
 		return err
 	}
-	return nc.removePods(node, false, v1.TaintNodeUnreachable)
+	return nc.removePods(node, byDeletion, v1.TaintNodeUnreachable)
 }
+
+// Values of the argument responding of removePods.
+const byEviction, byDeletion = true, false
 
 // removePods evicts the pods of a responding node, which respects disruption budgets, and otherwise
 // deletes them. Pods that tolerate taint indefinitely stay.

@@ -92,7 +92,7 @@ func (ctrl *ProvisionController) provision(ctx context.Context, claim *v1.Persis
 	panicked := true
 	defer func() {
 		if panicked {
-			ctrl.ensureOperation(claim, false)
+			ctrl.ensureOperation(claim, fromThisLeader)
 		}
 	}()
 

@@ -74,6 +74,9 @@ func (ctrl *ProvisionController) lastClass(claim *v1.PersistentVolumeClaim) *sto
 	return cmp.Or(ctrl.cachedClass(claim), ctrl.claimRecords.get(claim.UID).class)
 }
 
+// Values of the argument inherited of ensureOperation.
+const fromEarlierLeader, fromThisLeader = true, false
+
 // ensureOperation marks the volume of a claim as uncertain, unless more is already known.
 func (ctrl *ProvisionController) ensureOperation(claim *v1.PersistentVolumeClaim, inherited bool) {
 	ctrl.claimRecords.update(claim.UID, func(r *claimRecord) {

@@ -41,7 +41,7 @@ func (ctrl *ProvisionController) loadOperations(ctx context.Context) {
 // inherit takes over and queues an operation of the previous leader. It keeps the claim's backoff,
 // because the provisioner hands over again, after each attempt, an operation that it cannot forget yet.
 func (ctrl *ProvisionController) inherit(claim *v1.PersistentVolumeClaim) {
-	ctrl.ensureOperation(claim, true)
+	ctrl.ensureOperation(claim, fromEarlierLeader)
 	ctrl.claimQueue.Add(string(claim.UID))
 }
 

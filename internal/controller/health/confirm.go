@@ -156,6 +156,9 @@ func (t *tracker) nodeRenewed(node string, now time.Time) {
 	}
 }
 
+// Values of the argument stallsOnly of unconfirm.
+const onlyItsStalls, allItsFailures = true, false
+
 // unconfirm revokes the confirmation of a node monitor's adverse observations, or only of its stalls.
 func (t *tracker) unconfirm(o origin, stallsOnly bool) {
 	for key := range t.byOrigin[o] {

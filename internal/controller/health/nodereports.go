@@ -149,10 +149,10 @@ func (m *Monitor) checkReports(now time.Time) {
 
 		switch {
 		case !m.reports.fresh(o.object, now):
-			m.tracker.unconfirm(o, false)
+			m.tracker.unconfirm(o, allItsFailures)
 		case now.Sub(m.reports.nodes[o.object].at) > stallGrace:
 			// A stall is acted on once it has lasted. One that is no longer reported may have ended long ago.
-			m.tracker.unconfirm(o, true)
+			m.tracker.unconfirm(o, onlyItsStalls)
 		}
 	}
 }
@@ -161,7 +161,7 @@ func (m *Monitor) checkReports(now time.Time) {
 // boot, and would get a pod evicted as soon as its new mount works.
 func (m *Monitor) outdateReport(node string) {
 	m.reports.outdate(node)
-	m.tracker.unconfirm(monitorOrigin(node), false)
+	m.tracker.unconfirm(monitorOrigin(node), allItsFailures)
 }
 
 // stallOutdated reports whether a check would confirm a stall from a report that is too old for that.

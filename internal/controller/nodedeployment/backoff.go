@@ -55,6 +55,9 @@ func (b *backoffs) wait(uid types.UID, now time.Time) time.Duration {
 	return max(0, entry.due.Sub(now))
 }
 
+// Values of the argument noCapacity of fail.
+const forLackOfCapacity, forOtherCause = true, false
+
 // fail counts a failed attempt and schedules the next. Without capacity the delay is at least half the
 // maximum, since an early retry would not help.
 func (b *backoffs) fail(uid types.UID, now time.Time, noCapacity bool) time.Duration {

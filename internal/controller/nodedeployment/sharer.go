@@ -56,7 +56,7 @@ func (s *Sharer) Share(ctx context.Context, claim *v1.PersistentVolumeClaim) (mi
 
 	ctx = klog.NewContext(ctx, klog.FromContext(ctx).WithValues("claim", klog.KObj(claim), "node", s.cfg.Node))
 	if !s.fits(ctx, claim, class) {
-		delay := s.backoffs.fail(claim.UID, s.cfg.Clock.Now(), true)
+		delay := s.backoffs.fail(claim.UID, s.cfg.Clock.Now(), forLackOfCapacity)
 		return false, delay, nil
 	}
 
@@ -71,7 +71,7 @@ func (s *Sharer) Share(ctx context.Context, claim *v1.PersistentVolumeClaim) (mi
 		return false, 0, nil
 	case apierrors.IsConflict(err):
 		klog.FromContext(ctx).V(4).Info("The claim has changed meanwhile")
-		delay := s.backoffs.fail(claim.UID, s.cfg.Clock.Now(), false)
+		delay := s.backoffs.fail(claim.UID, s.cfg.Clock.Now(), forOtherCause)
 		return false, delay, nil
 	default:
 		return false, 0, fmt.Errorf("acquiring claim %s/%s for node %s: %w", claim.Namespace, claim.Name, s.cfg.Node, err)

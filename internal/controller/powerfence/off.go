@@ -45,7 +45,8 @@ func (c *Controller) mayFence(ctx context.Context, node nodestate.NodeWithLease,
 	}
 
 	// The plan applies the limit and the vetoes, and may have changed during a slow call to the device.
-	return stillFailed && c.isWanted(node, c.isReadOff(node.Name)), err
+	readsOff := c.isReadOff(node.Name)
+	return stillFailed && c.isWanted(node, readsOff), err
 }
 
 // switchOff switches a machine off, and taints its node. It tries only one method, so that each call follows a check that

@@ -63,7 +63,7 @@ func (c *Controller) switchOn(ctx context.Context, node *v1.Node, p *progress) e
 	c.report(ctx, node.Name, v1.EventTypeNormal, EventSwitchedOn, "The machine is switched on")
 
 	// A node that has responded during its "off" has no taint, and seems to fail again while its machine boots.
-	c.readings.noteStart(c.silenceOf(node.Name), c.cfg.Clock.Now())
+	c.readings.noteStart(c.periodOf(node.Name), c.cfg.Clock.Now())
 
 	live, err := nodestate.ReadNode(ctx, c.cfg.Client, node.Name)
 	if err != nil {

@@ -43,7 +43,7 @@ type watch struct {
 }
 
 func (c *Controller) watchOf(node string) watch {
-	w := watch{sinceLastRenewal: c.silenceOf(node), isChecked: c.hasCheckedDevicesOf(node)}
+	w := watch{sinceLastRenewal: c.periodOf(node), isChecked: c.hasCheckedDevicesOf(node)}
 	w.renewTime = w.renewTime.UTC() // so that == compares the instants
 	return w
 }

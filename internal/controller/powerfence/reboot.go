@@ -96,13 +96,14 @@ func (r *readings) forget(ended func(sinceLastRenewal) bool) {
 	maps.DeleteFunc(r.byNode, func(node string, last reading) bool { return ended(sinceLastRenewal{node, last.renewTime}) })
 }
 
-func (c *Controller) silenceOf(node string) sinceLastRenewal {
+// periodOf returns the period that began with the last renewal of a node's Lease.
+func (c *Controller) periodOf(node string) sinceLastRenewal {
 	return sinceLastRenewal{node, c.leases.RenewTime(node)}
 }
 
 // bootEndsAt is when a machine that has started since its node fell silent should have booted, or zero.
 func (c *Controller) bootEndsAt(node *v1.Node) time.Time {
-	if r := c.readings.get(c.silenceOf(node.Name)); !r.startedAt.IsZero() {
+	if r := c.readings.get(c.periodOf(node.Name)); !r.startedAt.IsZero() {
 		return r.startedAt.Add(bootsWithin)
 	}
 	return time.Time{}
@@ -122,7 +123,7 @@ func (c *Controller) readBeforeReboots(ctx context.Context) {
 	defer wg.Wait()
 	for _, name := range c.cfg.Planner.NodesWithOrder(plan.RebootMachine) {
 		node := c.getUnfenced(name)
-		s := c.silenceOf(name)
+		s := c.periodOf(name)
 		if node == nil {
 			continue
 		}
@@ -165,7 +166,7 @@ func (c *Controller) readAgain(ctx context.Context, node nodestate.NodeWithLease
 		return true, nil
 	}
 
-	if !c.isWanted(node, false) || c.cfg.Clock.Now().Before(c.bootEndsAt(node.Node)) {
+	if !c.isWantedSwitchedOff(node) || c.cfg.Clock.Now().Before(c.bootEndsAt(node.Node)) {
 		return false, nil
 	}
 	return c.mayFence(ctx, node, c.findObstacle) // the agent may have taken a minute
@@ -176,7 +177,7 @@ func (c *Controller) readAgain(ctx context.Context, node nodestate.NodeWithLease
 func (c *Controller) listReboots() []string {
 	due := slices.DeleteFunc(c.cfg.Planner.NodesWithOrder(plan.RebootMachine), func(name string) bool {
 		node, err := c.nodes.Get(name)
-		onSince := c.readings.get(c.silenceOf(name)).onSince
+		onSince := c.readings.get(c.periodOf(name)).onSince
 		if err != nil || onSince.IsZero() || c.cfg.Clock.Since(onSince) < bootsWithin {
 			return true
 		}

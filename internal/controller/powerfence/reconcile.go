@@ -254,6 +254,12 @@ func isTaintRemovedWhileReady(node nodestate.NodeWithLease) bool {
 	return stillOff && reportsReady(node.Node) && hold.HasLostFenceTaint(node.Node)
 }
 
+// isWantedSwitchedOff is isWanted for a machine that is about to get an "off", whatever a device has read before.
+func (c *Controller) isWantedSwitchedOff(node nodestate.NodeWithLease) bool {
+	const readsOff = false
+	return c.isWanted(node, readsOff)
+}
+
 // isWanted reports whether a node has failed, and the Planner waits for its machine to be off.
 func (c *Controller) isWanted(node nodestate.NodeWithLease, readsOff bool) bool {
 	_, paused := kube.Paused(node)

@@ -56,6 +56,9 @@ func nextSize(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, ended, n
 	return request, true
 }
 
+// Values of the argument ended of nextClass.
+const afterTheCall, duringTheCall = true, false
+
 // nextClass returns the VolumeAttributesClass to apply, or "". ended is as for nextSize.
 func nextClass(claim *v1.PersistentVolumeClaim, ended bool) string {
 	wanted := ptr.Deref(claim.Spec.VolumeAttributesClassName, "")

@@ -270,7 +270,7 @@ func (e *expander) fail(ctx context.Context, b *binding, size resource.Quantity,
 	// An infeasible size would be refused again, so it is retried slowly, unless the user has changed the request since.
 	code := status.Code(cause)
 	infeasible := code == codes.InvalidArgument || code == codes.OutOfRange || code == codes.NotFound
-	next, _ := nextSize(b.claim, b.pv, true, e.nodeOnly)
+	next, _ := nextSize(b.claim, b.pv, afterTheCall, e.nodeOnly)
 	var retry string
 	result := cause
 	if infeasible && next.Equal(size) {

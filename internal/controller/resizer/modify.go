@@ -63,7 +63,7 @@ func (m *modifier) onClass(before, after *storagev1.VolumeAttributesClass) {
 		if b == nil {
 			continue
 		}
-		if nextClass(b.claim, true) == after.Name || nextClass(b.claim, false) == after.Name {
+		if nextClass(b.claim, afterTheCall) == after.Name || nextClass(b.claim, duringTheCall) == after.Name {
 			m.loop.Wake(key)
 		}
 	}

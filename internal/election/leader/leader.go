@@ -253,11 +253,14 @@ func (e *Elector) lead(ctx context.Context, work Lead) error {
 
 	// The work may be stuck in a call, and the process must stop acting now. Wait for neither the work nor
 	// the API server.
-	e.end(true)
+	e.end(letLeasesExpire)
 	stop(err)
 	cancel(err)
 	return err
 }
+
+// letLeasesExpire is a value of the argument keep of end.
+const letLeasesExpire = true
 
 // end ends the term. With keep the leases are left to expire instead of being released.
 func (e *Elector) end(keep bool) {

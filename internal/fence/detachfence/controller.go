@@ -340,7 +340,7 @@ func (f *Fencer) lasts(ctx context.Context, name, value string, isCrowded bool) 
 	pv, _ := f.volumes.Get(e.PV) // both are nil if they are missing
 	node, _ := f.nodes.Get(e.Node)
 	expendable := isCrowded && pv == nil
-	if !e.hasEnded(node, expendable) {
+	if !e.mayGo(node, expendable) {
 		return true
 	}
 
@@ -350,5 +350,5 @@ func (f *Fencer) lasts(ctx context.Context, name, value string, isCrowded bool) 
 		node = nil
 		err = nil
 	}
-	return err != nil || !e.hasEnded(node, expendable)
+	return err != nil || !e.mayGo(node, expendable)
 }

@@ -57,14 +57,19 @@ func (e entry) isHeldBy(node *v1.Node) bool {
 	return h.Err != nil || slices.ContainsFunc(h.Fenced(), func(v volume.HeldVolume) bool { return v.PV == e.PV })
 }
 
+// mayGo reports whether the entry may be removed: it has ended, or it is expendable and its Node was deleted.
+func (e entry) mayGo(node *v1.Node, expendable bool) bool {
+	return e.hasEnded(node) || node == nil && expendable && !e.isHeldBy(node)
+}
+
 // hasEnded reports whether the volume may be attached to the node again. node is nil if the Node was deleted.
-func (e entry) hasEnded(node *v1.Node, expendable bool) bool {
+func (e entry) hasEnded(node *v1.Node) bool {
 	switch {
 	case e.isHeldBy(node):
 		return false
 	case node == nil:
 		// The machine may come back with the old mount, which outlives its volume too.
-		return expendable
+		return false
 	case node.UID == e.NodeUID:
 		// This Node had the hold, which ends only when the old mount is gone.
 		return true

@@ -33,7 +33,7 @@ func (f *Fencer) Problems() (problems []status.Problem) {
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
 		e, ok := parseEntry(stored[name])
 		node, err := f.nodes.Get(e.Node)
-		if !ok || err != nil || e.isHeldBy(node) || e.hasEnded(node, false) {
+		if !ok || err != nil || e.isHeldBy(node) || e.hasEnded(node) {
 			continue
 		}
 

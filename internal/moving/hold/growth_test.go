@@ -48,7 +48,7 @@ func BenchmarkGrowth(b *testing.B) {
 		name string
 		ask  func(h Hold, pvs []string) bool
 	}{
-		{"each pod is covered", func(h Hold, pvs []string) bool { return h.Covers(pvs, true) }},
+		{"each pod is covered", func(h Hold, pvs []string) bool { return h.CoversAsFenced(pvs) }},
 		{"each pod has left nothing", func(h Hold, pvs []string) bool { return h.IsCleanOf(pvs[0], allClean) }},
 		{"each pod is kept from starting", func(h Hold, pvs []string) bool {
 			return h.KeepsFromStarting(waiting, volume.OneDriver(driver), volume.Handle("h-"+pvs[0]))

@@ -43,7 +43,10 @@ func withHold(t *testing.T, node *v1.Node, now metav1.Time, volumes ...volume.He
 func versioned(n *v1.Node) { n.ResourceVersion = "7" }
 
 func holds(node *v1.Node, driver string, pvs []string, fenced bool) bool {
-	return Of(node, driver).Covers(pvs, fenced)
+	if fenced {
+		return Of(node, driver).CoversAsFenced(pvs)
+	}
+	return Of(node, driver).Covers(pvs)
 }
 
 func at(minute int) metav1.Time { return metav1.Unix(int64(60*minute), 0) }

@@ -143,16 +143,18 @@ func (h Hold) FencedThisBoot() sets.Set[string] {
 	return h.fenced
 }
 
-// Covers reports whether the hold keeps pods off the node for all pvs and, if fenced is set, has them as fenced within
-// this boot. An unreadable hold covers nothing.
-func (h Hold) Covers(pvs []string, fenced bool) bool {
-	inForce := h.Tainted || h.Open
-	if !inForce || h.Err != nil {
-		return false
-	}
+// isInForce reports whether the hold can be read, and keeps pods off the node.
+func (h Hold) isInForce() bool { return (h.Tainted || h.Open) && h.Err == nil }
 
-	if fenced {
-		return h.FencedThisBoot().HasAll(pvs...)
+// CoversAsFenced reports whether the hold is in force, and has all pvs as fenced within this boot.
+func (h Hold) CoversAsFenced(pvs []string) bool {
+	return h.isInForce() && h.FencedThisBoot().HasAll(pvs...)
+}
+
+// Covers reports whether the hold keeps pods off the node for all pvs. An unreadable hold covers nothing.
+func (h Hold) Covers(pvs []string) bool {
+	if !h.isInForce() {
+		return false
 	}
 	return !slices.ContainsFunc(pvs, func(pv string) bool { return !h.Lists(pv) })
 }

@@ -26,4 +26,6 @@ func IsConfirmation(taint v1.Taint) bool {
 func ConfirmedBoot(taint v1.Taint) string { return strings.TrimPrefix(taint.Value, confirmedPrefix) }
 
 // DeclaresOff reports whether an out-of-service taint of the node counts for its current boot.
-func DeclaresOff(node *v1.Node) bool { return Reported(node).findOffTaint(node, false) != "" }
+func DeclaresOff(node *v1.Node) bool {
+	return Reported(node).findOffTaint(node, exceptShutdownTaint) != ""
+}

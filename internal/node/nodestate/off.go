@@ -58,6 +58,9 @@ func (s State) whyOff(node *v1.Node, trust Trust) string {
 	return ""
 }
 
+// Values of the argument withShutdown of findOffTaint.
+const alsoShutdownTaint, exceptShutdownTaint = true, false
+
 // findOffTaint returns the key of a taint which shows that the machine is off, or "". On a Ready node only the power
 // fence's taint counts, because a machine that starts again keeps the others for a while.
 func (s State) findOffTaint(node *v1.Node, withShutdown bool) string {

@@ -96,7 +96,7 @@ func Of(node *v1.Node, signs Signs, trust Trust) State {
 	if node != nil {
 		s.BootID = node.Status.NodeInfo.BootID
 		s.condition, s.Since = conditionOf(node)
-		s.OffTaint = s.findOffTaint(node, true)
+		s.OffTaint = s.findOffTaint(node, alsoShutdownTaint)
 		s.RuntimeHangs = s.condition == notReady && readyMessageHas(node, hungRuntimeMessage)
 		s.RuntimeFails = s.condition == notReady && slices.ContainsFunc(runtimeMessages, func(text string) bool { return readyMessageHas(node, text) })
 	}

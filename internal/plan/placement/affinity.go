@@ -177,7 +177,7 @@ func (m *member) filterAntiAffinity(s *nodeState) string {
 	c := m.g.c
 	if _, ok := s.node.Labels[v1.LabelHostname]; ok {
 		by := m.g.nameFirst(s.pods, func(other *podInfo) bool {
-			return m.g.c.rejects(m.podInfo, other.pod, true) || c.rejects(other, m.pod, true)
+			return m.g.c.rejects(m.podInfo, other.pod, byHostnameTerms) || c.rejects(other, m.pod, byHostnameTerms)
 		})
 		if by != "" {
 			return "runs pod " + by + ", with which the pod may not share a node (podAntiAffinity)"
@@ -208,6 +208,9 @@ func (m *member) filterAntiAffinity(s *nodeState) string {
 	}
 	return fmt.Sprintf("shares %s=%s with a pod that this pod must be apart from (podAntiAffinity)", shared, s.node.Labels[shared])
 }
+
+// Values of the argument host of rejects.
+const byHostnameTerms = true
 
 // rejects reports whether a term of one excludes other. host selects the hostname terms or the rest.
 func (c *Cluster) rejects(one *podInfo, other *v1.Pod, host bool) bool {

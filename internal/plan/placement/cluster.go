@@ -82,7 +82,7 @@ func (c *Cluster) info(pod *v1.Pod) *podInfo {
 	if !ok {
 		info = &podInfo{pod: pod, ports: hostPorts(pod), antiAffinityTerms: terms(pod, antiAffinity(pod))}
 		if !onlyContainerRequests(pod) {
-			info.requests = requests(pod, true)
+			info.requests = requests(pod, onItsNode)
 		}
 		c.infos[pod] = info
 	}
@@ -106,7 +106,7 @@ func (c *Cluster) successorOf(pod *v1.Pod) *successor {
 	if s == nil {
 		info := *c.info(pod)
 		info.pod = withoutMigrationSelectors(pod)
-		info.requests = requests(pod, false)
+		info.requests = requests(pod, onNewNode)
 		info.volumes = nil
 		info.isSuccessor = true
 

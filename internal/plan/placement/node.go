@@ -116,6 +116,9 @@ func amountsOf(list v1.ResourceList) amounts {
 	return a
 }
 
+// Values of the argument onNode of requests.
+const onItsNode, onNewNode = true, false
+
 // requests sums a pod's requests, including init containers, overhead and pod-level requests. On its
 // node, a pod that is being resized counts with the larger of spec and status.
 func requests(pod *v1.Pod, onNode bool) amounts {
