@@ -219,6 +219,12 @@ listed = -vet=off -count=1 $(ONE_PER_CORE) -timeout 2h -run $(call named,$(1)) $
 # tagged FOLDER is the pattern for those tests of a package that make unit does not run.
 tagged = "^($$(grep -l '^//go:build integration' $(1)/*_test.go | xargs sed -n 's/^func \(Test[A-Za-z0-9_]*\).*/\1/p' | paste -sd '|' -))$$"
 
+# model NAME SELECTION FLAGS runs tests of the model on all cores. SELECTION is -run or -skip, with a pattern.
+# TESTFLAGS may select other tests or write a profile, so it gets a single process.
+model = $(if $(TESTFLAGS),$(model_in_one_process),GO=$(GO) ./hack/model.sh $(1) $(2) $(3) $(MODEL_FLAGS))
+model_in_one_process = $(call report,$(1),pkgname-and-test-fails) $(3) $(MODEL_FLAGS) ./test/suites/model $(2) $(TESTFLAGS)
+MODEL_FLAGS := -vet=off -timeout 4h
+
 # The temporary folder of macOS has too long a path for unix sockets.
 ifeq ($(shell uname -s),Darwin)
 export TMPDIR := /tmp
@@ -229,11 +235,14 @@ LEFT_OUT := $(if $(filter test chart-and-docs,$(MAKECMDGOALS)),$(shell GO=$(GO) 
 TEST_NEEDS := $(addprefix $(BIN)/,ha-sidecar helm gotestsum) \
 	$(if $(filter TestDemoMovesAPodWithoutMounts,$(LEFT_OUT)),,kubernetes $(RIG_PROGRAMS)) \
 	$(if $(filter TestAlertsFireInTheirScenariosAlone,$(LEFT_OUT)),,$(BIN)/promtool)
-# The model uses one core, so the other tests run meanwhile. The make 3.81 of macOS has no --output-sync.
+# The model takes the CPU that the other tests leave idle. The make 3.81 of macOS has no --output-sync.
 SIDE_BY_SIDE := -j2 $(if $(filter output-sync,$(.FEATURES)),--output-sync=target)
+# .ci/run leaves out model-quick, which it runs together with the rest of the model.
+WITHOUT :=
+TEST_PARTS := $(filter-out $(WITHOUT),chart-and-docs model-quick unit chart)
 .PHONY: test
 test: $(TEST_NEEDS)
-	@$(MAKE) --no-print-directory --keep-going $(if $(RACE),,$(SIDE_BY_SIDE)) $(TEST_NEEDS:%=-o %) OWN_TARGET='model|docs' chart-and-docs model-quick unit chart; \
+	@$(MAKE) --no-print-directory --keep-going $(if $(RACE),,$(SIDE_BY_SIDE)) $(TEST_NEEDS:%=-o %) OWN_TARGET='model|docs' $(TEST_PARTS); \
 		code=$$?; GO=$(GO) ./hack/left-out.sh report; exit $$code
 
 .PHONY: chart-and-docs
@@ -263,7 +272,7 @@ unit: $(BIN)/gotestsum $(if $(RACE),race)
 
 .PHONY: model-quick
 model-quick: $(BIN)/gotestsum
-	CGO_ENABLED=0 $(call report,$@,pkgname-and-test-fails) -vet=off -timeout 2h ./test/suites/model -skip $(call named,test/suites/model/slow.txt) $(TESTFLAGS)
+	CGO_ENABLED=0 $(call model,$@,-skip $(call named,test/suites/model/slow.txt))
 
 # --- Long runs
 

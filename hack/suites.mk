@@ -8,7 +8,7 @@
 ##                  LIST=slow or LIST=race runs a list in test/suites/model. TESTFLAGS="-run TestX".
 ##                  RACE=1 adds the race detector, which needs a C compiler.
 suite-model: $(BIN)/gotestsum $(if $(RACE),race) $(LIST:%=test/suites/model/%.txt)
-	$(if $(RACE),,CGO_ENABLED=0) $(call report,model$(LIST:%=-%),pkgname-and-test-fails) $(if $(RACE),-race) -vet=off -timeout 30m ./test/suites/model $(if $(LIST),-run $(call named,test/suites/model/$(LIST).txt)) $(TESTFLAGS)
+	$(if $(RACE),,CGO_ENABLED=0) $(call model,model$(LIST:%=-%),-run $(if $(LIST),$(call named,test/suites/model/$(LIST).txt),.),$(if $(RACE),-race))
 
 ##   agents         The built-in fence agents against simulators, in a network namespace without a route out.
 ##                  1 min. Needs Linux, root, and micromamba or moto_server. TESTFLAGS="-run TestX".
