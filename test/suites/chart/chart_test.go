@@ -1,8 +1,8 @@
 //go:build integration
 
 // Package chart tests what the Helm chart renders, and what it refuses to
-// render. Nearly all of its time goes to single runs of helm, so the tests are parallel, except those that start a
-// control plane or set a variable of the environment.
+// render. Nearly all of its time goes to single runs of helm, so the tests are parallel, except those that set a
+// variable of the environment, and most that start a control plane.
 package chart
 
 import (

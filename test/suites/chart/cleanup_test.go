@@ -21,9 +21,9 @@ import (
 )
 
 // cleanupHook returns the objects of that hook in the release csi.
-func cleanupHook(t *testing.T, namespace string) []*unstructured.Unstructured {
+func (s apiServer) cleanupHook(t *testing.T, namespace string) []*unstructured.Unstructured {
 	t.Helper()
-	hooks := parse(t, pipe(t, "", "helm", "get", "hooks", "csi", "--namespace", namespace))
+	hooks := parse(t, s.pipe(t, "", "helm", "get", "hooks", "csi", "--namespace", namespace))
 	return slices.DeleteFunc(hooks, func(o *unstructured.Unstructured) bool { return !strings.HasSuffix(o.GetName(), "-cleanup") })
 }
 
@@ -56,6 +56,11 @@ func (s apiServer) runCleanupJob(t *testing.T, namespace, driver string) {
 	left, err := pods.List(t.Context(), metav1.ListOptions{})
 	must(t, err)
 	for _, pod := range left.Items {
+		// The pods of earlier calls have none left, and the update of a large one takes long.
+		if len(pod.Annotations) == 0 {
+			continue
+		}
+
 		pod.Annotations = nil
 		_, err := pods.Update(t.Context(), &pod, metav1.UpdateOptions{})
 		must(t, err)
@@ -86,6 +91,7 @@ func (s apiServer) runCleanupJob(t *testing.T, namespace, driver string) {
 
 // No kubelet runs here, so the test takes the part of the Job's pod.
 func TestUninstallAndOffRestoreTheTolerations(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	s.namespace(t, "shop")
 	program, err := rig.Program("helm")
@@ -106,7 +112,7 @@ func TestUninstallAndOffRestoreTheTolerations(t *testing.T) {
 		}
 		wantCleanup := func(t *testing.T, args []string) {
 			t.Helper()
-			cmd := exec.CommandContext(t.Context(), program, append(args, "--namespace", c.name)...)
+			cmd := exec.CommandContext(t.Context(), program, append(args, "--namespace", c.name, "--kubeconfig="+s.Kubeconfig())...)
 			var out strings.Builder
 			cmd.Stderr = &out
 			must(t, cmd.Start())
@@ -116,17 +122,17 @@ func TestUninstallAndOffRestoreTheTolerations(t *testing.T) {
 				t.Fatalf("%v: %s", err, &out)
 			}
 
-			left := pipe(t, "", "kubernetes/kubectl", "get", "clusterroles,validatingadmissionpolicies", "--output=name")
+			left := s.pipe(t, "", "kubernetes/kubectl", "get", "clusterroles,validatingadmissionpolicies", "--output=name")
 			if strings.Contains(left, "-cleanup") || strings.Contains(left, "-tolerations") {
 				t.Errorf("a role or a policy is left among:\n%s", left)
 			}
 		}
-		run := func(t *testing.T, args []string) { pipe(t, "", "helm", append(args, "--namespace", c.name)...) }
+		run := func(t *testing.T, args []string) { s.pipe(t, "", "helm", append(args, "--namespace", c.name)...) }
 
 		t.Run(c.name, func(t *testing.T) {
 			s.namespace(t, c.name)
 			run(t, upgrade("observe"))
-			if len(cleanupHook(t, c.name)) > 0 {
+			if len(s.cleanupHook(t, c.name)) > 0 {
 				t.Error("a release that has never enforced has the hook")
 			}
 
@@ -145,12 +151,12 @@ func TestUninstallAndOffRestoreTheTolerations(t *testing.T) {
 		must(t, os.WriteFile(filepath.Join(chart, "templates", "secret.yaml"), []byte(secret), 0o600))
 
 		for _, when := range []string{"install", "upgrade"} {
-			pipe(t, "", "helm", when, "csi", chart, "--namespace=secret", "--set", strings.Join(switchedOn, ","), "--set=haSidecar.failover.mode=enforce")
-			if hook := cleanupHook(t, "secret"); len(hook) > 0 {
+			s.pipe(t, "", "helm", when, "csi", chart, "--namespace=secret", "--set", strings.Join(switchedOn, ","), "--set=haSidecar.failover.mode=enforce")
+			if hook := s.cleanupHook(t, "secret"); len(hook) > 0 {
 				t.Errorf("after the %s, there is the hook %q", when, kinds(hook))
 			}
 		}
-		pipe(t, "", "helm", "uninstall", "csi", "--namespace=secret")
+		s.pipe(t, "", "helm", "uninstall", "csi", "--namespace=secret")
 	})
 }
 

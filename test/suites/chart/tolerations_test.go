@@ -34,14 +34,19 @@ func startAPIServer(t *testing.T) apiServer {
 	started, err := testcluster.Start(t.Context(), testcluster.Config{Without: []string{"kube-controller-manager", "kube-scheduler"}})
 	must(t, err)
 	t.Cleanup(func() { must(t, started.Stop()) })
-	t.Setenv("KUBECONFIG", started.Kubeconfig())
 	return apiServer{started}
+}
+
+// pipe runs helm or kubectl against this API server. A parallel test cannot set KUBECONFIG.
+func (s apiServer) pipe(t *testing.T, input, program string, args ...string) string {
+	t.Helper()
+	return pipe(t, input, program, append(args, "--kubeconfig="+s.Kubeconfig())...)
 }
 
 // namespace creates a namespace with the ServiceAccounts default and csi-controller.
 func (s apiServer) namespace(t *testing.T, name string) {
 	t.Helper()
-	pipe(t, fmt.Sprintf(`---
+	s.pipe(t, fmt.Sprintf(`---
 {apiVersion: v1, kind: List, items: [{apiVersion: v1, kind: Namespace, metadata: {name: %[1]s}},
   {apiVersion: v1, kind: ServiceAccount, metadata: {name: default, namespace: %[1]s}},
   {apiVersion: v1, kind: ServiceAccount, metadata: {name: csi-controller, namespace: %[1]s}}]}`, name), "kubernetes/kubectl", "create", "--filename=-")
@@ -49,7 +54,7 @@ func (s apiServer) namespace(t *testing.T, name string) {
 
 func (s apiServer) install(t *testing.T, namespace, release string, values []string) {
 	t.Helper()
-	pipe(t, "", "helm", "upgrade", "--install", release, path(t), "--namespace", namespace, "--no-hooks", "--set", strings.Join(values, ","))
+	s.pipe(t, "", "helm", "upgrade", "--install", release, path(t), "--namespace", namespace, "--no-hooks", "--set", strings.Join(values, ","))
 }
 
 func (s apiServer) clientOf(t *testing.T, namespace, account string) kubernetes.Interface {
@@ -234,6 +239,7 @@ func (s apiServer) wantOnlyTolerationChanges(t *testing.T, client kubernetes.Int
 }
 
 func TestAccountChangesOnlyTheTolerationSecondsOfPods(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	s.namespace(t, "shop")
 	const enforce = "failover.mode=enforce"
@@ -290,6 +296,6 @@ func TestAccountChangesOnlyTheTolerationSecondsOfPods(t *testing.T) {
 		s.namespace(t, "patcher")
 		s.grantOnPods(t, "patcher", "patch")
 		s.install(t, "patcher", "csi", injectedValues(enforce))
-		wantPodPatches(t, parse(t, pipe(t, "", "helm", "get", "manifest", "csi", "--namespace=patcher")), false)
+		wantPodPatches(t, parse(t, s.pipe(t, "", "helm", "get", "manifest", "csi", "--namespace=patcher")), false)
 	})
 }
