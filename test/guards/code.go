@@ -192,10 +192,12 @@ func (p *pkg) change(changes []change) ([]*file, error) {
 	if err != nil {
 		return nil, err
 	}
-	unused, err := p.check(files)
+	// A change inside a function cannot break the functions of other files, and checking those takes most of the time.
+	skipOthers := !slices.ContainsFunc(changes, isOutsideFunctions)
+	unused, err := p.check(files, skipOthers)
 	if err == nil && len(unused) > 0 {
 		if files, err = p.apply(files, unused); err == nil {
-			_, err = p.check(files)
+			_, err = p.check(files, skipOthers)
 		}
 	}
 	if err != nil {
@@ -231,21 +233,60 @@ func (p *pkg) apply(files []*file, changes []change) ([]*file, error) {
 	return files, nil
 }
 
-// check type-checks the package, and returns changes that fix unused variables and imports.
-func (p *pkg) check(files []*file) (unused []change, err error) {
+// isOutsideFunctions reports whether a change touches more than the body of one function.
+func isOutsideFunctions(c change) bool {
+	return !slices.ContainsFunc(c.file.ast.Decls, func(d ast.Decl) bool {
+		fn, ok := d.(*ast.FuncDecl)
+		return ok && fn.Body != nil && c.file.offset(fn.Body.Lbrace) < c.start && c.end <= c.file.offset(fn.Body.Rbrace)
+	})
+}
+
+// withoutStatements returns a copy of a file in which the body of each function is "for {}", which fits any signature.
+func withoutStatements(f *ast.File) *ast.File {
+	outline := *f
+	outline.Decls = slices.Clone(f.Decls)
+	for i, d := range f.Decls {
+		fn, ok := d.(*ast.FuncDecl)
+		if !ok || fn.Body == nil {
+			continue
+		}
+
+		begin, end := fn.Body.Lbrace, fn.Body.Rbrace
+		loop := &ast.ForStmt{For: begin, Body: &ast.BlockStmt{Lbrace: begin, Rbrace: end}}
+		stub := *fn
+		stub.Body = &ast.BlockStmt{Lbrace: begin, List: []ast.Stmt{loop}, Rbrace: end}
+		outline.Decls[i] = &stub
+	}
+	return &outline
+}
+
+// check type-checks the package, and returns changes that fix unused variables and imports. With skipOthers, it leaves
+// out the statements of the files that have not changed.
+func (p *pkg) check(files []*file, skipOthers bool) (unused []change, err error) {
+	isSkipped := func(f *file) bool { return skipOthers && slices.Contains(p.files, f) }
 	asts := make([]*ast.File, len(files))
 	for i, f := range files {
 		asts[i] = f.ast
+		if isSkipped(f) {
+			asts[i] = withoutStatements(f.ast)
+		}
 	}
+
 	var problem error
 	config := types.Config{Importer: p.imports, Error: func(err error) {
 		var e types.Error
 		if errors.As(err, &e) && e.Soft {
 			for _, f := range files {
-				if c, ok := useOf(f, e.Pos); ok {
-					unused = append(unused, c)
-					return
+				c, ok := useOf(f, e.Pos)
+				if !ok {
+					continue
 				}
+
+				// The imports of a skipped file only seem to be unused.
+				if !isSkipped(f) {
+					unused = append(unused, c)
+				}
+				return
 			}
 		}
 		problem = cmp.Or(problem, err)

@@ -32,6 +32,29 @@ func TestUnusedVariablesCompile(t *testing.T) {
 	}
 }
 
+func TestOtherFilesAreCheckedOnlyIfAChangeCanBreakThem(t *testing.T) {
+	p := packageOf(t, "package p\n\nfunc f(n int) int {\nreturn n + 1\n}\n")
+	p.imports = importer.Default()
+	caller, err := p.parse("/p/caller.go", []byte("package p\n\nimport \"errors\"\n\nfunc g() (int, error) {\nreturn f(1), errors.ErrUnsupported\n}\n"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.files = append(p.files, caller)
+	remove := func(e edit) cut {
+		e.pkg = "./p"
+		e.decl = "f"
+		g := guard{edits: []edit{e}}
+		return g.removeGuard(map[string]*pkg{"./p": p})
+	}
+
+	if c := remove(edit{old: "+ 1"}); c.err != nil || len(c.files) != 1 {
+		t.Errorf("a change in the body alters %d files, with the error %v", len(c.files), c.err)
+	}
+	if c := remove(edit{old: "n int", new: "n, m int"}); c.err == nil || !strings.Contains(c.err.Error(), "caller.go") {
+		t.Errorf("a change of the signature gives %v, want an error in caller.go", c.err)
+	}
+}
+
 func TestOverlap(t *testing.T) {
 	g := guard{edits: []edit{{pkg: "./p", decl: "T.f", old: "held && n"}, {pkg: "./p", decl: "T.f", old: "n > 1"}}}
 	c := g.removeGuard(map[string]*pkg{"./p": packageOf(t, placed)})
