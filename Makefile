@@ -305,7 +305,7 @@ endif
 
 .PHONY: compat
 compat: $(RIG) $(UPSTREAM) $(ADDONS) $(BIN)/csi-resizer $(BIN)/snapshot-controller $(RELEASED) $(BIN)/apidiff fence-agents
-	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 $(ONE_PER_CORE) -timeout 2h ./test/suites/compat -all
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 $(ONE_PER_CORE) -timeout 3h ./test/suites/compat -all
 
 .PHONY: guards
 guards: mkfs

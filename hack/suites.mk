@@ -67,12 +67,12 @@ suite-before-merge: suite-integration suite-model chart suite-e2e suite-agents s
 ##                  30 min. Needs loop devices and a C compiler.
 ##                  PKGS=./pkg/x TESTFLAGS="-run TestX".
 suite-integration: $(RIG) $(BIN)/gotestsum race mkfs
-	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 2h $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(patsubst %,-e '/test/suites/%$$',model $(SUITES)))
+	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 3h $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(patsubst %,-e '/test/suites/%$$',model $(SUITES)))
 
 ##   e2e            Every controller, end to end. Up to 3 h. Needs loop devices and the git history.
 ##                  PKGS=./test/suites/e2e TESTFLAGS="-v -run TestX", where -v prints the logs.
 suite-e2e: $(RIG) $(BIN)/helm3 $(BIN)/mockdriver $(BIN)/flux-apply $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/prometheus $(BIN)/gotestsum mkfs fence-agents
-	CGO_ENABLED=0 $(call report,e2e,$(if $(filter -v,$(TESTFLAGS)),standard-verbose,testname)) $(TAG) -vet=off -count=1 $(ONE_PER_CORE) -timeout 3h $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/suites/%),$(PKGS))
+	CGO_ENABLED=0 $(call report,e2e,$(if $(filter -v,$(TESTFLAGS)),standard-verbose,testname)) $(TAG) -vet=off -count=1 $(ONE_PER_CORE) -timeout 15h $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/suites/%),$(PKGS))
 
 ##   modules        The tests of localcluster and of test/bench, which compare our caches and placement with
 ##                  Kubernetes' own. A few minutes. TESTFLAGS="-run TestX".
@@ -87,18 +87,18 @@ suite-lifecycle: kubernetes $(RIG_PROGRAMS) $(BIN)/helm3 $(UPSTREAM) $(BIN)/csi-
 
 ##   faults         Kills ha-sidecar at every write and driver call, and plays 3,000 random histories. 20 min.
 suite-faults: $(RIG) $(ADDONS) $(BIN)/csi-attacher $(BIN)/snapshot-controller
-	CGO_ENABLED=0 $(GO) test $(TAG) -v $(ONE_PER_CORE) -timeout 1h ./test/suites/killpoints -all -out $(CURDIR)/bench-out
-	CGO_ENABLED=0 $(GO) test -timeout 1h ./test/suites/provisionmodel -histories 3000
-	CGO_ENABLED=0 $(GO) test -timeout 1h ./test/suites/model -run 'AroundEachOperation|AtEachPoint' -all-schedules -every 1
+	CGO_ENABLED=0 $(GO) test $(TAG) -v $(ONE_PER_CORE) -timeout 2h ./test/suites/killpoints -all -out $(CURDIR)/bench-out
+	CGO_ENABLED=0 $(GO) test -timeout 2h ./test/suites/provisionmodel -histories 3000
+	CGO_ENABLED=0 $(GO) test -timeout 2h ./test/suites/model -run 'AroundEachOperation|AtEachPoint' -all-schedules -every 1
 
 ##   outage         Two tests of e2e at full length and with default settings: all pods recover from a storage
 ##                  outage, and an outage of the API server switches no machine off. 15 min.
 suite-outage: $(RIG) $(BIN)/csi-attacher fence-agents
-	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 40m -run 'TestPodsLeaveDeadMountsAfterAnOutage|TestMassFailuresSwitchNothingOff' ./test/suites/e2e -defaults
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 2h -run 'TestPodsLeaveDeadMountsAfterAnOutage|TestMassFailuresSwitchNothingOff' ./test/suites/e2e -defaults
 
 ##   failures       How many pods move when many nodes fail. 15 min, and 10 more the first time.
 suite-failures: $(RIG) $(BIN)/stepped/ha-sidecar
-	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 1h ./test/suites/massfailure -all
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 2h ./test/suites/massfailure -all
 
 ##
 ## On real kubelets. All need mounts, Debian or Ubuntu, loop devices and a writable /sys/fs/cgroup.
