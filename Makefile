@@ -40,7 +40,7 @@ endif
 define HELP
 Try it
   make demo          Show a failover on a real control plane, 2 min (Linux); KEEP=1 leaves it up
-  make test          Run the unit tests, the chart, the docs and one failover, 5 min; RACE=1 K8S=1.31
+  make test          Run the unit tests, the chart, the docs and one failover; RACE=1 K8S=1.31
 
 Build
   make build         Put ha-sidecar, its kubectl plugin and a local Kubernetes into bin/; K8S=1.31

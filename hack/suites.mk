@@ -4,7 +4,8 @@
 ##
 ## Without a cluster
 
-##   model          The whole program against a model of a cluster, in virtual time. 10 min.
+##   model          The whole program against a model of a cluster, in virtual time. Over 20 min of CPU,
+##                  shared among the cores. With TESTFLAGS it uses one core.
 ##                  LIST=slow or LIST=race runs a list in test/suites/model. TESTFLAGS="-run TestX".
 ##                  RACE=1 adds the race detector, which needs a C compiler.
 suite-model: $(BIN)/gotestsum $(if $(RACE),race) $(LIST:%=test/suites/model/%.txt)
