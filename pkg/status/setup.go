@@ -84,6 +84,8 @@ type Attacher struct {
 	Nodes []string `json:"nodes"`
 	// NeedsReplica is true if it runs on one node, and its driver may have a second replica.
 	NeedsReplica bool `json:"needsReplica,omitempty"`
+	// UnreadyPods counts its other pods, which are not ready and not being deleted.
+	UnreadyPods int `json:"unreadyPods,omitempty"`
 	// MayUndoDetach is true if it could attach a fenced volume again after its node was frozen.
 	MayUndoDetach bool `json:"mayUndoDetach,omitempty"`
 }

@@ -98,8 +98,9 @@ var Drivers = []Driver{
 		Chart: ChartValues{TwoReplicas: "controller.controllerCount=2"},
 	},
 	{
-		Title: "HPE", Names: []string{"csi.hpe.com"}, ListsNoNodes: true, OneController: true, Run: onLinuxTarget,
+		Title: "HPE", Names: []string{"csi.hpe.com"}, ListsNoNodes: true, Run: onLinuxTarget,
 		Unpublish: "removes the ACL of a block volume at the array", VendorFailover: "HPE's Pod Monitor (with the label monitored-by=hpe-csi)",
+		Chart: ChartValues{TwoReplicas: "replicas=2", TwoReplicasNote: "which turns leader election on, from chart 3.4 on; with an older chart, keep one replica"},
 	},
 	{
 		Title: "vSphere", Names: []string{"csi.vsphere.vmware.com"}, Platform: vSphere, RefusesSecondNode: true,
@@ -115,7 +116,8 @@ var Drivers = []Driver{
 		Title: "OpenStack Cinder", Names: []string{"cinder.csi.openstack.org"}, Platform: openStack,
 		Unpublish: "waits for Nova's detach, which a hung guest may block",
 		Chart: ChartValues{
-			TwoReplicas: "csi.plugin.controllerPlugin.replicas=2", ReconcileFlag: "csi.attacher.extraArgs='- " + ReconcileFlag + "'", Variables: "csi.attacher.extraEnv",
+			TwoReplicas: "csi.plugin.controllerPlugin.replicas=2", Affinity: "csi.plugin.controllerPlugin.affinity",
+			ReconcileFlag: "csi.attacher.extraArgs='- " + ReconcileFlag + "'", Variables: "csi.attacher.extraEnv",
 		},
 	},
 	{
@@ -134,7 +136,7 @@ var Drivers = []Driver{
 	{
 		Title: "Hetzner Cloud", Names: []string{"csi.hetzner.cloud"}, Platform: hetzner, RefusesSecondNode: true, ListsNoNodes: true,
 		Unpublish: "waits for the cloud's detach, and fails while the server is locked",
-		Chart:     ChartValues{TwoReplicas: "controller.replicaCount=2"},
+		Chart:     ChartValues{TwoReplicas: "controller.replicaCount=2", TwoReplicasNote: "which turns leader election on", Affinity: "controller.affinity"},
 	},
 	{
 		Title: "DigitalOcean", Names: []string{"dobs.csi.digitalocean.com"}, Platform: digitalOcean, RefusesSecondNode: true,

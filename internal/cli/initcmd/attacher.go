@@ -45,5 +45,5 @@ func (p *planner) attacherStep(driver string) step {
 	if known.OneController {
 		text += "Keep its one replica, which ha-sidecar replaces if its node fails. "
 	}
-	return step{text: text + known.AttacherAdvice(lacks.NeedsReplica, lacks.MayUndoDetach)}
+	return step{text: text + known.AttacherAdvice(lacks)}
 }

@@ -96,7 +96,8 @@ func (p *plan) describeLimits() (lines []string) {
 // adviseOnReplicas advises a second replica only where the upstream sidecars could have one too. They come back with a
 // rollback, and two attachers without an election can give a volume to two nodes.
 func (p *plan) adviseOnReplicas() string {
-	if catalog.DriverNamed(p.driver).OneController {
+	known := catalog.DriverNamed(p.driver)
+	if known.OneController {
 		return "This driver allows no second one."
 	}
 
@@ -104,13 +105,18 @@ func (p *plan) adviseOnReplicas() string {
 		own, _ := flagsOf(s.Container) // nil for a command line of another form
 		return !own.isOn("leader-election")
 	})
+	advice := "Run two, if the driver allows that."
 	switch {
 	case len(unelected) > 0:
-		return fmt.Sprintf("Do not add one while the driver's own manifests run %s without --leader-election.", names(unelected))
+		advice = fmt.Sprintf("Do not add one while the driver's own manifests run %s without --leader-election.", names(unelected))
 	case len(p.replaced) == 0:
-		return "Add one only if the driver's own manifests give all sidecars --leader-election."
+		advice = "Add one only if the driver's own manifests give all sidecars --leader-election."
 	}
-	return "Run two, if the driver allows that."
+
+	if inChart := known.ChartReplicaAdvice(); inChart != "" {
+		advice += " In the driver's chart, " + inChart + "."
+	}
+	return advice
 }
 
 func (p *plan) describeSteps() []string {

@@ -102,6 +102,8 @@ func TestSecondReplicaIsAdvisedOnlyWithAnElection(t *testing.T) {
 		{driverWith(elected + "; csi-resizer"), "--keep=resizer", "run csi-resizer without --leader-election"},
 		{inject(t, driverWith("csi-attacher")), "--mode=enforce", "!Run two"},
 		{csiDriver("csi.trident.netapp.io") + deployment("controller", elected), "", "allows no second one"},
+		{csiDriver("csi.hpe.com") + deployment("controller", "csi-attacher"), "", "set replicas=2 (which turns leader election on"},
+		{csiDriver("cinder.csi.openstack.org") + deployment("controller", elected), "", "podAntiAffinity in csi.plugin.controllerPlugin.affinity"},
 	} {
 		wantWords(t, reportOf(t, c.input, strings.Fields(c.args)...), c.want)
 	}

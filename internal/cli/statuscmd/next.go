@@ -341,7 +341,7 @@ func (s setup) prepareAttacher() status.Next {
 		}
 
 		return status.Next{
-			Why:     "Pods wait, or stay, if the node of the csi-attacher of driver " + a.Driver + " fails. " + catalog.DriverNamed(a.Driver).AttacherAdvice(a.NeedsReplica, a.MayUndoDetach) + " Then ask again.",
+			Why:     "Pods wait, or stay, if the node of the csi-attacher of driver " + a.Driver + " fails. " + catalog.DriverNamed(a.Driver).AttacherAdvice(a) + " Then ask again.",
 			Command: AskAgain,
 		}
 	}

@@ -78,7 +78,10 @@ func TestStatusEndsInTheOneNextStep(t *testing.T) {
 		"untested outlets":                      {edits{withShare, outlets}, "kubectl ha-sidecar power test", "worker-2"},
 		"the flag for the attacher has a price": {edits{withLoneAttacher}, AskAgain, "power fence, or run the driver's controller on nodes without stateful pods. Failing both, set csi.attacher.extraArgs='- --reconcile-sync=87600h', but not if"},
 		"the attacher, in the driver's values":  {edits{withLoneAttacher}, AskAgain, "csi.plugin.controllerPlugin.replicas=2"},
-		"an attacher beside no stateful pod":    {edits{withLoneAttacher, func(r *status.Report) { r.Pods[0].Node = "worker-3" }}, "", ""},
+		"two attachers on one node": {edits{withLoneAttacher, func(r *status.Report) {
+			r.Instance.Attachers[0].Nodes = []string{"worker-1", "worker-1"}
+		}}, AskAgain, "manifests, keep the replicas on different nodes with a required podAntiAffinity in csi.plugin.controllerPlugin.affinity"},
+		"an attacher beside no stateful pod": {edits{withLoneAttacher, func(r *status.Report) { r.Pods[0].Node = "worker-3" }}, "", ""},
 
 		"no reboot with a wrong password": {edits{outlets, func(r *status.Report) {
 			r.Instance.Problems = []status.Problem{{Code: status.PowerDeviceUnreachable, Remedy: "check the password"}}

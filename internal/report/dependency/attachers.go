@@ -76,8 +76,10 @@ func (c *check) checkAttachers() {
 
 		c.checkLeaseDuration("the attacher of driver "+driver, durationOf(leases[driver]), leaders[driver].onlyNode(), concerns)
 		for _, workload := range sets.List(workloads) {
-			ready := c.readyAmong(filter(candidates, func(pod *v1.Pod) bool { return workloadOf(pod) == workload }))
-			c.noteUnprepared(driver, ready)
+			pods := filter(candidates, func(pod *v1.Pod) bool { return workloadOf(pod) == workload })
+			ready := c.readyAmong(pods)
+			c.noteUnprepared(driver, pods, ready)
+
 			name := fmt.Sprintf("the attacher of driver %s (%s)", driver, workload)
 			if node := ready.onlyNode(); node != "" {
 				c.reportLoneAttacher(driver, name+" has all its ready pods on node "+node, ready, concerns)
@@ -89,7 +91,7 @@ func (c *check) checkAttachers() {
 }
 
 // noteUnprepared records what a csi-attacher lacks, so that pods also move off its own node.
-func (c *check) noteUnprepared(driver string, ready replicas) {
+func (c *check) noteUnprepared(driver string, pods []*v1.Pod, ready replicas) {
 	known := catalog.DriverNamed(driver)
 	reconciles := func(pod *v1.Pod) bool { return !slices.ContainsFunc(pod.Spec.Containers, kube.NeverReconciles) }
 
@@ -100,10 +102,16 @@ func (c *check) noteUnprepared(driver string, ready replicas) {
 	for _, pod := range ready {
 		a.Nodes = append(a.Nodes, pod.Spec.NodeName)
 	}
+	a.UnreadyPods = len(filter(pods, countsAsReplica)) - len(ready)
 
 	if a.NeedsReplica || a.MayUndoDetach {
 		c.result.Attachers = append(c.result.Attachers, a)
 	}
+}
+
+// countsAsReplica reports whether a pod's controller counts it, and so would create no other in its place.
+func countsAsReplica(pod *v1.Pod) bool {
+	return pod.DeletionTimestamp == nil && pod.Status.Phase != v1.PodFailed && pod.Status.Phase != v1.PodSucceeded
 }
 
 // hasSharedVolume reports whether a driver has a volume that several nodes may attach.
