@@ -237,6 +237,7 @@ func TestAttachCountsAsAFailingMountOnlyWhileTheDriverRefusesIt(t *testing.T) {
 		"refused through our attacher":   {prefix + ownAttacherError(codes.NotFound), refused, true},
 		"our attacher's call is pending": {prefix + ownAttacherError(codes.Aborted), refused, false},
 		"attached to another node":       {`Multi-Attach error for volume "pv" Volume is already exclusively attached to one node`, refused, false},
+		"the same in newer words":        {`Waiting for detach for volume "pv" Volume is already used by pod(s) db-0`, refused, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			pod := waitingPod("p", "pv")
