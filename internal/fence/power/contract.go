@@ -21,7 +21,9 @@ var (
 	// fabricAgents cut a machine off without ending its boot, and their "on" reconnects it.
 	fabricAgents = regexp.MustCompile(`^fence_(scsi|mpath|brocade|cisco_mds|ifmib|sanbox2|aws_vpc_net|compute|evacuate)$`)
 	// outletAgents switch an outlet of a power strip.
-	outletAgents = regexp.MustCompile(`^fence_(apc|apc_snmp|tripplite_snmp|cdu|cyberpower_ssh|eaton_snmp|eaton_ssh|emerson|eps|epsr2|ipdu|lindypdu|netio|raritan|raritan_px3|wti)$`)
+	outletAgents = regexp.MustCompile(`^fence_(apc|apc_snmp|tripplite_snmp|cdu|cyberpower_ssh|eaton_snmp|eaton_ssh|emerson|eps|epsr2|ipdu|lindypdu|netio|raritan|raritan_px3|shelly_gen2|wti)$`)
+	// unpackagedAgents are not in the package that the Dockerfile installs, which is Debian's fence-agents 4.12.1.
+	unpackagedAgents = regexp.MustCompile(`^fence_(amt_ws|eaton_ssh|elfvirt|epsr2|hetzner_cloud|shelly_gen2)$`)
 	// erasingAgents stop an instance in a way that discards its local disks.
 	erasingAgents = regexp.MustCompile(`^fence_(aws|gce)$`)
 )
@@ -56,6 +58,9 @@ func findAgent(name string, forImage bool) (string, error) {
 	namesProgram := strings.HasPrefix(name, "fence_") || strings.HasPrefix(name, "/")
 	if forImage && namesProgram {
 		return name, nil
+	}
+	if err != nil && unpackagedAgents.MatchString(name) {
+		return "", fmt.Errorf("agent %s is not installed, and the image with the fence agents lacks it too; mount it and give its absolute path (docs/setup/power/script.md#an-agent-that-the-image-lacks)", name)
 	}
 	if err != nil || forImage {
 		return "", fmt.Errorf("the agent is not installed, or not executable; write a built-in one (%s), use the image with the fence agents (cluster.power.image in the chart), or mount your script and give its absolute path",

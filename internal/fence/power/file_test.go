@@ -217,6 +217,27 @@ func TestOutletsOfANodeAreOneMethod(t *testing.T) {
 	}
 }
 
+func TestMountedAgentOfAPowerStripIsAnOutlet(t *testing.T) {
+	agents := []string{"fence_shelly_gen2", "fence_eaton_ssh", "fence_epsr2"}
+	dir := installAgents(t, agents...)
+	for _, agent := range agents {
+		f := must(ParseFile([]byte("devices: [{node: n1, agent: " + filepath.Join(dir, agent) + "}]")))
+		if !f.ByName["n1"][0].Outlet {
+			t.Errorf("%s does not count as an outlet", agent)
+		}
+	}
+}
+
+func TestAgentThatTheImageLacksMustBeMounted(t *testing.T) {
+	installAgents(t)
+	for agent, cause := range map[string]string{
+		"fence_shelly_gen2": "lacks it too; mount it",
+		"fence_misspelt":    "use the image with the fence agents",
+	} {
+		wantRefused(t, "devices:\n- node: n1\n  agent: "+agent, 3, cause)
+	}
+}
+
 func TestUnsafeParameterIsRefused(t *testing.T) {
 	installAgents(t, "fence_test")
 	for cause, lines := range map[string][]string{
