@@ -24,7 +24,7 @@ if [ -n "$lacks" ]; then
 fi
 if ! can_get_promtool; then
   leave_out "The evaluation of the alerts and of the dashboard's queries" "promtool on the PATH: install Prometheus" \
-    "TestAlertsFireInTheirScenariosAlone TestDashboardQueriesParseAndKeepTheLabelsOfTheirLegends TestPageNamesTheNamespaceAndItsCommand TestAlertForAMoveNamesTheNamespaceAndTheTime TestDashboardShowsAShortOutageAndItsMoveAfterwards TestDashboardShowsWhatIsDownAndUnprotected TestWarningFiresIfTheChartSaysEnforceAndNothingEnforces"
+    "TestAlertsFireInTheirScenariosAlone TestAlertsKeepTheClustersOfOnePrometheusApart TestDashboardQueriesParseAndKeepTheLabelsOfTheirLegends TestPageNamesTheNamespaceAndItsCommand TestAlertForAMoveNamesTheNamespaceAndTheTime TestDashboardShowsAShortOutageAndItsMoveAfterwards TestDashboardShowsWhatIsDownAndUnprotected TestWarningFiresIfTheChartSaysEnforceAndNothingEnforces"
 fi
 if ! command -v python3 >/dev/null; then
   leave_out "The manual's example of a fence agent" "python3 on the PATH" TestExampleAgentKeepsTheContract

@@ -141,6 +141,8 @@ monitoring:
     disabled: []
     # -- Address of docs/troubleshooting.md. Each alert links to its section there. Empty: the project's page.
     runbookURL: ""
+    # -- The label that names the cluster of a series, if one Prometheus has several clusters. Each gets its own alerts.
+    clusterLabel: cluster
   dashboard:
     # -- Create a ConfigMap with the Grafana dashboard.
     enabled: false

@@ -172,6 +172,66 @@ func TestAlertsFireInTheirScenariosAlone(t *testing.T) {
 	}
 }
 
+// withLabel adds a label, written as NAME="VALUE", to a series or an alert.
+func withLabel(name, label string) string {
+	if !strings.Contains(name, "{") {
+		return name + "{" + label + "}"
+	}
+	return strings.Replace(name, "{", "{"+label+", ", 1)
+}
+
+// inThreeClusters returns a scenario in which clusters a and b both have s, while c has only the common series.
+func (s scenario) inThreeClusters(label string, common map[string]string) scenario {
+	all := scenario{Name: s.Name, Series: map[string]string{}, Firing: map[string][]string{}}
+	for _, cluster := range []string{"a", "b", "c"} {
+		inCluster := label + `="` + cluster + `"`
+		all.Series[withLabel(`up{pod="a", node="n1"}`, inCluster)] = "1x150"
+		for name, values := range common {
+			all.Series[withLabel(name, inCluster)] = values
+		}
+		if cluster == "c" {
+			continue
+		}
+
+		for name, values := range s.Series {
+			all.Series[withLabel(name, inCluster)] = values
+		}
+		for at, alerts := range s.Firing {
+			firing := all.Firing[at]
+			for _, alert := range alerts {
+				firing = append(firing, withLabel(alert, inCluster))
+			}
+			all.Firing[at] = firing
+		}
+	}
+	return all
+}
+
+func TestAlertsKeepTheClustersOfOnePrometheusApart(t *testing.T) {
+	t.Parallel()
+	for _, group := range scenarioGroups(t) {
+		// Without common series, a group has no healthy cluster.
+		if len(group.Series) == 0 {
+			continue
+		}
+
+		t.Run(group.Name, func(t *testing.T) {
+			t.Parallel()
+			label, values := "cluster", with(group.Values...)
+			if group.Cluster {
+				label, values = "site", cluster(append(group.Values, "monitoring.prometheusRule.clusterLabel=site")...)
+			}
+			rules, _ := alertsOf(t, values...)
+
+			var tests []any
+			for _, s := range group.Scenarios {
+				tests = append(tests, s.inThreeClusters(label, group.Series).forPromtool(nil))
+			}
+			promtool(t, map[string]any{"rules.yaml": rules, "tests.yaml": map[string]any{"rule_files": []string{"rules.yaml"}, "tests": tests}}, "test rules tests.yaml")
+		})
+	}
+}
+
 func TestOnlyWhatNeedsAPersonIsCritical(t *testing.T) {
 	t.Parallel()
 	alerts := alertsOfAllInstallations(t)

@@ -113,7 +113,15 @@ func TestWarningFiresIfTheChartSaysEnforceAndNothingEnforces(t *testing.T) {
 		}
 	}
 
-	tests := map[string]any{"rule_files": []string{"rules.yaml"}, "tests": []map[string]any{scenario("enforce", 0), scenario("observe", 1)}}
+	// Cluster b enforces, which must not hide that cluster a does not.
+	twoClusters := scenario("observe", 1)
+	twoClusters["input_series"] = []map[string]string{
+		{"series": `up{job="` + alertJob + `", cluster="a"}`, "values": "0x20"},
+		{"series": `up{job="` + alertJob + `", cluster="b"}`, "values": "1x20"},
+		{"series": `ha_sidecar_failover_info{job="` + alertJob + `", cluster="b", mode="enforce"}`, "values": "1x20"},
+	}
+
+	tests := map[string]any{"rule_files": []string{"rules.yaml"}, "tests": []map[string]any{scenario("enforce", 0), scenario("observe", 1), twoClusters}}
 	promtool(t, map[string]any{"rules.yaml": rules, "tests.yaml": tests}, "test rules tests.yaml")
 }
 

@@ -96,8 +96,8 @@ func (d declared) check(t *testing.T, query, job string) {
 	if bare := queryName.FindString(querySelector.ReplaceAllString(query, "")); bare != "" {
 		t.Errorf("%s has no selector in %s", bare, query)
 	}
-	target := sets.New("job", "pod", "node") // from the PodMonitor
-	available := target.Clone()
+	target := sets.New("job", "pod", "node")      // from the PodMonitor
+	available := target.Clone().Insert("cluster") // from a Prometheus with several clusters
 	for _, selector := range querySelector.FindAllStringSubmatch(query, -1) {
 		labels, exists := d.labels[queryHistogram.ReplaceAllString(selector[1], "")]
 		available = available.Union(labels)

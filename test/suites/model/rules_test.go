@@ -81,12 +81,12 @@ func parseCriticalRules(content []byte) (rules []alertRule, _ error) {
 
 var (
 	labelPair       = regexp.MustCompile(`(\w+)(=|!=|=~|!~)"([^"]*)"`)
-	selectorShape   = regexp.MustCompile(`^(ha_sidecar_\w+)\{job="\$job"((?:, ` + labelPair.String() + `)*)\}$`)
+	selectorShape   = regexp.MustCompile(`^(up|ha_sidecar_\w+)\{job="\$job"((?:, ` + labelPair.String() + `)*)\}$`)
 	comparisonShape = regexp.MustCompile(`^(.+) (==|>|>=) ([\d.]+)$`)
 	absentShape     = regexp.MustCompile(`^absent\((.+)\)$`)
 	groupShape      = regexp.MustCompile(`^(max|sum)(?: by \(([\w, ]+)\) )?\((.+)\)$`)
 	overTimeShape   = regexp.MustCompile(`^(max|count)_over_time\((.+)\[(\d+[smh])\](?: offset (\d+[smh]))?\)$`)
-	shareShape      = regexp.MustCompile(`^(.+) / scalar\((.+)\)$`)
+	shareShape      = regexp.MustCompile(`^(.+) / on \(([\w, ]*)\) group_left (.+)$`)
 	orOperator      = regexp.MustCompile(` (or) (on \(([\w, ]*)\) )?`)
 	// filterOperator binds more tightly than orOperator.
 	filterOperator = regexp.MustCompile(` (and|unless) (on \(([\w, ]*)\) )?`)
@@ -108,8 +108,8 @@ func parseQuery(expr string) query {
 	if m := absentShape.FindStringSubmatch(expr); m != nil && parseQuery(m[1]) != nil {
 		return parseQuery(m[1]).absent()
 	}
-	if m := shareShape.FindStringSubmatch(expr); m != nil && parseQuery(m[1]) != nil && parseQuery(m[2]) != nil {
-		return parseQuery(m[1]).divide(parseQuery(m[2]))
+	if m := shareShape.FindStringSubmatch(expr); m != nil && parseQuery(m[1]) != nil && parseQuery(m[3]) != nil {
+		return parseQuery(m[1]).divide(parseQuery(m[3]), keepLabels(m[2]))
 	}
 	if m := groupShape.FindStringSubmatch(expr); m != nil && parseQuery(m[3]) != nil {
 		return parseQuery(m[3]).groupBy(keepLabels(m[2]), aggregations[m[1]])
@@ -153,13 +153,16 @@ func keyOf(operator []string) func(series string) string {
 	return keepLabels(operator[3])
 }
 
-// keepLabels returns a function that reduces a series to the labels in a list such as "pod, reason".
+// keepLabels returns a function that reduces a series to the labels in a list such as "pod, reason". As in Prometheus,
+// a label without a value is left out.
 func keepLabels(list string) func(series string) string {
 	names := strings.Fields(strings.ReplaceAll(list, ",", " "))
 	return func(series string) string {
 		var pairs []string
 		for _, name := range names {
-			pairs = append(pairs, fmt.Sprintf("%s=%q", name, labelValue(series, name)))
+			if value := labelValue(series, name); value != "" {
+				pairs = append(pairs, fmt.Sprintf("%s=%q", name, value))
+			}
 		}
 		return strings.Join(pairs, ",")
 	}
@@ -233,11 +236,14 @@ func (q query) absent() query {
 	}
 }
 
-func (q query) divide(scalar query) query {
+// divide divides each series by the one of divisors that has its key. A series without a divisor is left out.
+func (q query) divide(divisors query, key func(series string) string) query {
 	return func(all []scraped) vector {
-		v, divisor := vector{}, scalar(all)[""]
+		v, byKey := vector{}, divisors.groupBy(key, aggregations["sum"])(all)
 		for series, value := range q(all) {
-			v[series] = value / divisor
+			if divisor, ok := byKey[key(series)]; ok {
+				v[series] = value / divisor
+			}
 		}
 		return v
 	}
@@ -352,7 +358,7 @@ func TestModelEvaluatesCriticalRules(t *testing.T) {
 		{`max by (pod) (ha_sidecar_a{job="$job"} == 0 and ha_sidecar_b{job="$job"} == 1)`, "", "10", ".F"},
 		{`min(ha_sidecar_a{job="$job"}) > 0`, "", "", ""},
 		{`max_over_time(ha_sidecar_a{job="$job"}[2m] offset 2m) > 0`, "", "10000", "..FF."},
-		{`sum(count_over_time(ha_sidecar_a{job="$job"} > 0[3m])) / scalar(sum(count_over_time(ha_sidecar_b{job="$job"}[3m]))) >= 0.6`, "", "00110", "...FF"},
+		{`sum(count_over_time(ha_sidecar_a{job="$job"} > 0[3m])) / on (cluster) group_left sum(count_over_time(ha_sidecar_b{job="$job"}[3m])) >= 0.6`, "", "00110", "...FF"},
 		{`ha_sidecar_a{job="$job"} > 0 or on () max(ha_sidecar_b{job="$job"})`, "", "01", "FF"},
 		{`ha_sidecar_a{job="$job"} == 1 or ha_sidecar_a{job="$job"} == 2`, "", "0123", ".FF."},
 		{`ha_sidecar_b{job="$job"} unless ha_sidecar_a{job="$job"} > 0`, "", "01", "F."},

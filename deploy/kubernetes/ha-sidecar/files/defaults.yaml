@@ -79,6 +79,7 @@ monitoring:
     labels: {}
     disabled: []
     runbookURL: ""
+    clusterLabel: cluster
   dashboard:
     enabled: false
     labels: {grafana_dashboard: "1"}

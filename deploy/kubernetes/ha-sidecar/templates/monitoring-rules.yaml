@@ -4,6 +4,7 @@
 {{- /* The Prometheus Operator names the job after the PodMonitor. */ -}}
 {{- $job := printf "%s/%s" .Release.Namespace (include "ha-sidecar.fullname" .) }}
 {{- $page := $values.runbookURL | default "https://github.com/ha-sidecar/ha-sidecar/blob/main/docs/troubleshooting.md" }}
+{{- $clusterLabel := $values.clusterLabel | default "cluster" }}
 {{- $perNode := .Values.provisioner.nodeDeployment.enabled }}
 {{- /* These alerts would fire for what the values ask for, or repeat another alert. */ -}}
 {{- $omitted := dict
@@ -21,11 +22,14 @@
 {{- range $rule := $group.rules }}
 {{- $names = append $names $rule.alert }}
 {{- if and (eq $rule.alert "HASidecarNotEnforcing") $mayLoseEnforce }}
-{{- $_ := set $rule "expr" (printf `absent(ha_sidecar_failover_info{job=%q, mode="enforce"})` $job) }}
+{{- $enforcing := printf `ha_sidecar_failover_info{job=%q, mode="enforce"}` $job }}
+{{- $_ := set $rule "expr" (printf `max by (cluster) (max_over_time(up{job=%q}[6h])) unless on (cluster) %s or on () absent(%s)` $job $enforcing $enforcing) }}
+{{- $_ = set $rule.labels "mode" "enforce" }}
 {{- $_ = set $rule "for" "10m" }}
 {{- $_ = set $rule.annotations "description" "The chart says enforce, but no replica enforces. The last upgrade of the driver probably lacked the post-renderer or its arguments." }}
 {{- end }}
-{{- $_ := merge $rule.labels (dict "namespace" $.Release.Namespace "job" $job "driver" (include "ha-sidecar.driverName" $)) }}
+{{- $_ := set $rule "expr" (replace "(cluster" (printf "(%s" $clusterLabel) $rule.expr) }}
+{{- $_ = merge $rule.labels (dict "namespace" $.Release.Namespace "job" $job "driver" (include "ha-sidecar.driverName" $)) }}
 {{- $_ = set $rule.annotations "runbook_url" (printf "%s#%s" $page (lower $rule.alert)) }}
 {{- if not (or (get $omitted $rule.alert) (has $rule.alert $disabled)) }}{{ $rules = append $rules $rule }}{{ end }}
 {{- end }}

@@ -299,3 +299,35 @@
       firing: {35m: []}
     - name: nothing was ever scraped
       firing: {6m: [HASidecarNoLeader]}
+
+# TestAlertsKeepTheClustersOfOnePrometheusApart gives two clusters the same fault. In these scenarios they differ.
+- name: two clusters
+  values: [replicas=1, nodeMonitor.enabled=false]
+  scenarios:
+    - name: the outages of two workloads with one name do not add up
+      series:
+        ha_sidecar_acting{cluster="a", pod="a"}: 1x20
+        ha_sidecar_reports_outages{cluster="a", pod="a"}: 1x20
+        ha_sidecar_reports_outages{cluster="b", pod="b"}: 1x20
+        ha_sidecar_workload_down{cluster="a", pod="a", pod_namespace="shop", workload="1"}: 1x3 stale
+        ha_sidecar_workload_down{cluster="b", pod="b", pod_namespace="shop", workload="1"}: _x4 1x16
+      firing: {7m: [], 10m: ['HASidecarPodDown{cluster="b", pod_namespace="shop"}']}
+    - name: one leader's page hides none in the other cluster
+      series:
+        ha_sidecar_acting{cluster="a", pod="a"}: 1x20
+        ha_sidecar_paging_pods{cluster="a", pod="a", pod_namespace="shop", reason="NoFence"}: 1x20
+        ha_sidecar_reports_outages{cluster="b", pod="b"}: 1x20
+        ha_sidecar_workload_down{cluster="b", pod="b", pod_namespace="shop", workload="1"}: 1x20
+      firing:
+        10m: ['HASidecarPodDown{cluster="a", pod_namespace="shop", reason="NoFence"}', 'HASidecarPodDown{cluster="b", pod_namespace="shop"}']
+    - name: all pods of one cluster vanish
+      series:
+        up{cluster="a", pod="a", node="n1"}: 1 stale
+        ha_sidecar_acting{cluster="a", pod="a"}: 1 stale
+        ha_sidecar_acting{cluster="b", pod="b"}: 1x400
+      firing: {5m: [], 7m: ['HASidecarNoLeader{cluster="a"}'], 355m: ['HASidecarNoLeader{cluster="a"}'], 365m: []}
+    - name: the pods of one cluster never answer, and the other cluster vanishes
+      series:
+        up{cluster="a", pod="a", node="n1"}: "0x10"
+        up{cluster="b", pod="b", node="n1"}: 1 stale
+      firing: {7m: ['HASidecarNoLeader{cluster="a"}', 'HASidecarNoLeader{cluster="b"}']}
