@@ -29,7 +29,9 @@ var (
 	// goneNames has events and metrics.
 	goneNames = map[string]string{}
 	// changedValues has the chart's values with a new default.
-	changedValues = map[string]string{}
+	changedValues = map[string]string{
+		"cluster.enabled": "null in place of false: values that name no driver were refused, and now install ha-sidecar cluster",
+	}
 )
 
 func output(t *testing.T, dir, program string, args ...string) string {
