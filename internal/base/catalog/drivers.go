@@ -85,7 +85,7 @@ const (
 var Drivers = []Driver{
 	{
 		Title: "Ceph RBD or CephFS", Names: []string{"rbd.csi.ceph.com", "cephfs.csi.ceph.com"}, Fence: Network, OnNodes: true,
-		Unpublish: "reports a detach without revoking access (Ceph's fence is network)", Run: "Ceph",
+		Unpublish: "reports a detach without revoking access (Ceph's fence is network)", Run: "ceph-csi and Ceph",
 	},
 	{
 		Title: "NetApp Trident", Names: []string{"csi.trident.netapp.io"}, SpansBackends: true, OneController: true, Run: onLinuxTarget,
@@ -166,7 +166,7 @@ var Drivers = []Driver{
 		Title: "TopoLVM, OpenEBS LVM and ZFS", Names: []string{"topolvm", "local.csi.openebs.io", "zfs.csi.openebs.io"}, Fence: NoFence, Local: true,
 		Unpublish: "keeps each volume on the disks of one node",
 	},
-	{Title: "NFS, SMB", Names: []string{"nfs.csi.k8s.io", "smb.csi.k8s.io", "kubernetes.io/nfs"}, Fence: NoFence, Unpublish: noAttachments},
+	{Title: "NFS, SMB", Names: []string{"nfs.csi.k8s.io", "smb.csi.k8s.io", "kubernetes.io/nfs"}, Fence: NoFence, Unpublish: noAttachments, Run: "csi-driver-nfs"},
 }
 
 var unknownDriver = Driver{
