@@ -150,7 +150,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 	count := func(file, name string) int { return int(in(file, name)) }
 	confirm, perPod := flag("health-confirm-after"), time.Duration(count("pkg/hacontroller/podname", "failingRequests"))*in("pkg/hacontroller/podname", "requestInterval")
 	aws, _ := agentspec.Lookup(agentspec.AWS)
-	recovery := 3*in(devices+"file", "defaultTimeout") + in(power+"prove", "controlPlaneRecovers") + in(node+"live", "kubeletDefault") + 3*in(power+"reconcile", "requestTimeout")
+	recovery := 3*in(devices+"file", "defaultTimeout") + in("internal/cli/powertest/test", "controlPlaneRecovers") + in(node+"live", "kubeletDefault") + 3*in("internal/fence/powerproof/results", "RequestTimeout")
 	return map[string][]time.Duration{
 		"late Lease":           {late},
 		"overdue Lease":        {overdue},
@@ -198,7 +198,7 @@ func timersInCode(t *testing.T, root, flagsPage string) map[string][]time.Durati
 		"last fence call":      {in("pkg/hacontroller/fence", "offFenceWait")},
 		"fence retry":          {in("pkg/hacontroller/fence", "fenceRetryBase"), in("pkg/hacontroller/fence", "fenceRetryMax")},
 		"policy wait":          {in("internal/fence/detachfence/closenode", "policyWait")},
-		"result refresh":       {in("internal/fence/classfence/proofs", "readInterval"), in(power+"controller", "reloadInterval")},
+		"result refresh":       {in("internal/fence/classfence/proofs", "readInterval"), in("internal/fence/powerproof/results", "ReadInterval")},
 		"agent timeout":        {in(devices+"file", "defaultTimeout"), aws.Timeout},
 		"boot time":            {in(node+"shutdown", "BootTime")},
 		"detach wait":          {in(power+"empty", "detachTimeout")},
