@@ -32,6 +32,9 @@ func planNode(c *clusterView, name string) *nodePlan {
 		n.fallback = newNodePlan(c, name, state, machine)
 	}
 
+	// The cloud has given the Node its shutdown taint, but the VM may only have hibernated, and would write again when it
+	// resumes. It counts as off only for the cloud's own disks, such as EBS, which the cloud takes from it before another
+	// node gets them. The pods that write nothing else need no fence, and get a plan of their own (halted.go).
 	if state.Halted {
 		n.asIfOff = newNodePlan(c, name, state.ForPlatformDisks(), storage)
 	}
@@ -120,6 +123,7 @@ func (p *planner) planMove(n *nodePlan, cause failure) *plannedMove {
 		return p.planMoveWith(n.fallback, cause)
 	}
 
+	// The fallback quotes storageRefusal in its messages. All moves of the node share that field, so it is reset for each.
 	n.fallback.storageRefusal = move.Finding{}
 	m := p.planMoveWith(n, cause)
 

@@ -10,7 +10,8 @@ import (
 // plannedMove is the decision about one closure: a set of pods and volumes that must leave the node together.
 type plannedMove struct {
 	*closure
-	// cause is the failure for which the move was planned: the first among those of its volumes.
+	// cause is the failure for which the move was planned. If several volumes of the closure fail, it is that of the one
+	// which the planner came to first (order.go).
 	cause failure
 
 	// request describes the move to the limits.
@@ -38,6 +39,8 @@ func (m *plannedMove) isAllowed() bool             { return m.findings.Allow() }
 
 // moveOf returns the move of a closure, and adds it if there is none. Volumes that fail together thus share one move.
 func (n *nodePlan) moveOf(cl *closure) (m *plannedMove, isNew bool) {
+	// The id is the UID of the closure's first pod, so it can stay the same while the closure changes. The earlier findings
+	// are then about other pods and volumes, and the closure must be decided again.
 	known := n.latest[cl.id()]
 	if known != nil && known.equals(cl) {
 		return known, false

@@ -229,7 +229,10 @@ func (l *ledger) addOrphan(o orphan, pv *v1.PersistentVolume) bool {
 	e := l.entry(o.key)
 	e.setState(Uncertain)
 	e.orphan = true
-	delete(l.unheld, o.key.Node) // the volume may have been fenced there, so the next publish reads the hold live
+
+	// The volume may have been fenced on this node. Forget that the node had no hold, so that the next publish there reads
+	// the Node from the API server, and does not trust an informer that may be behind.
+	delete(l.unheld, o.key.Node)
 	e.nodeID = o.nodeID
 	e.source = pv.Name
 	e.exclusive = volume.Exclusive(pv)

@@ -39,7 +39,8 @@ type view struct {
 	awaitsPeers bool
 	// veto is why no pod of the closure may be touched. It is checked only until the fence record is written.
 	veto Reason
-	// noForce is why the pods must not be force-deleted.
+	// noForce is why the pods must not be force-deleted, or "". It is what move.Choose, which this package calls the rule,
+	// answers for pods that do not stop.
 	noForce Reason
 	// acknowledgementLost is true if an attachment on which the attacher had to acknowledge the fence is gone, and the
 	// machine is not off.
@@ -48,7 +49,8 @@ type view struct {
 	pods []podView
 	// unattached is true if the driver has no attachments.
 	unattached bool
-	// attachments counts the planned attachments that exist, and deleting those that are deleted and not pinned.
+	// attachments counts the planned attachments that exist. deleting counts those with a deletion timestamp, unless they
+	// are pinned, which means that the finalizer of a PinningFencer keeps them (pin.go).
 	attachments, deleting int
 	// leftover is true if the plan has no pods: they were deleted, but the volume is still attached.
 	leftover bool
@@ -56,7 +58,8 @@ type view struct {
 	missing bool
 	// recorded counts the attachments that have the fence record.
 	recorded int
-	// fenced counts those whose fence the storage has acknowledged, or is waived because the machine is off.
+	// fenced counts the attachments whose fence the storage has acknowledged, or has nothing left to stop. It also counts
+	// those whose fence is waived: the machine is off, so the move no longer waits for an answer (fence.go).
 	fenced int
 	// nextFence is the earliest time at which a failed fence is tried again, or a missing answer is waived.
 	nextFence time.Time
@@ -65,7 +68,7 @@ type view struct {
 // podView is one pod of the plan that still exists.
 type podView struct {
 	eviction
-	// terminating is true if the pod has a deletion timestamp, or the deadline that stops it.
+	// terminating is true if the pod has a deletion timestamp, or the activeDeadlineSeconds by which stopfirst.go stops it.
 	terminating bool
 	// forced is true if it was deleted without a grace period, so that only finalizers keep it.
 	forced bool
@@ -106,6 +109,8 @@ func decide(v view) decision {
 		// The pods of a node that is back work. The next plan withdraws the move.
 		return decision{step: stepWait}
 	case v.veto != "":
+		// The plan was made from caches, and the live objects forbid the move: a pod may have opted out, or a new one may
+		// use the volume. A fence takes a volume from all its pods on the node, so none of them is touched.
 		return decision{step: stepRefuse, reason: v.veto}
 	case v.responds && v.allDenied():
 		// No pod leaves, so a hold would take the node from the cluster for nothing.
@@ -193,11 +198,17 @@ func decideForcing(v view) decision {
 func decideRecorded(v view) decision {
 	switch {
 	case v.recorded < v.attachments:
-		// A new leader must find the record on every attachment before any of them is fenced.
+		// A volume without the record could be published to the node again right after its fence. Our attacher publishes no
+		// VolumeAttachment that has the record, and the finalizer of a PinningFencer is written together with it.
 		return decision{step: stepRecord}
 	case v.noForce == ReasonTaintRemoved:
+		// The power fence has switched the machine off, but its out-of-service taint is missing, and no storage fence can
+		// take its place. The move waits until the power fence has set the taint again.
 		return decision{step: stepRefuse, reason: v.noForce}
 	case v.noForce != "" && v.noForce != ReasonUnsafeVolume:
+		// The move began with a fence or with a machine that was off, and now has neither: the machine may have started, or
+		// a new leader may have other flags. Deleting the pods would allow a second writer. With ReasonUnsafeVolume the
+		// attachments still have their fences, so those are completed below.
 		return decision{step: stepRefuse, reason: ReasonNoFence}
 	case !v.held:
 		// The hold must list the volumes as fenced first, or it could end while the node still has the old mounts.
@@ -206,7 +217,8 @@ func decideRecorded(v view) decision {
 		// Deleting a pod or an attachment now would let a second node write beside the first.
 		return decision{step: stepFence, wait: fenceWait(v)}
 	case v.acknowledgementLost:
-		// The attachment has gone without showing that the node was cut off.
+		// A VolumeAttachment has vanished before the pods, which does not show whether the driver has detached its volume.
+		// The old pod may still write, so no pod of the move is deleted until the machine is off.
 		return decision{step: stepRefuse, reason: ReasonProofLost}
 	case v.noForce != "" && v.responds:
 		// The machine was off when the record was written, and has started since. Its kubelet must stop the pods.
@@ -214,6 +226,8 @@ func decideRecorded(v view) decision {
 	case v.noForce != "" && v.awaitsPeers:
 		return decision{step: stepPeers, reason: ReasonPeerFence}
 	case v.noForce != "":
+		// A pod can write a volume that no fence covers, such as a hostPath, and the machine does not count as off. The pod
+		// may still run, so its successor would be a second writer of that volume.
 		return decision{step: stepRefuse, reason: v.noForce}
 	default:
 		return decideRemoval(v)
@@ -226,7 +240,8 @@ func decideRemoval(v view) decision {
 	case slices.ContainsFunc(v.pods, func(p podView) bool { return !p.forced }):
 		return decision{step: stepPods}
 	case len(v.pods) > 0:
-		// Kubernetes would attach the volume to the old node again for a pod that still exists.
+		// Finalizers keep a pod. While it exists, kube-controller-manager may want its volume on this node, and would
+		// replace a deleted VolumeAttachment. The new one has no record, so the old mount could get its access back.
 		return decision{step: stepRefuse, reason: ReasonFinalizers}
 	case v.deleting < v.attachments:
 		return decision{step: stepAttachments}

@@ -9,7 +9,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
-// store leaves an earlier result as it is if this test is inconclusive.
+// store writes the result to the ConfigMap from which ha-sidecar learns whether it may use the fence. A result is for one
+// access mode and backend of the class (classfence.Sort). An inconclusive test leaves an earlier result as it is.
 func (t *test) store(ctx context.Context) error {
 	outcome, reason := judge(t.seen)
 	if outcome == classfence.Unproven {
@@ -24,6 +25,9 @@ func (t *test) store(ctx context.Context) error {
 func (t *test) conclude(ctx context.Context, stopped error) (int, error) {
 	outcome, reason := judge(t.seen)
 	err := t.store(ctx)
+
+	// After a pass, declare may annotate the StorageClass with the fence. If the result was not stored, the class would
+	// declare a fence that ha-sidecar does not know to have passed.
 	if err == nil && outcome == classfence.Passed {
 		t.hasPassed = true
 	}

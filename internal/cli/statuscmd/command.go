@@ -136,7 +136,8 @@ type subject struct {
 // isEverything reports whether the leaders are asked about the whole cluster.
 func (s subject) isEverything() bool { return s.pod == "" && s.node == "" }
 
-// hasNextStep reports whether the user has named no pod, node or workload.
+// hasNextStep reports whether status may end with the next step of the set-up. It does not if the user has named a
+// pod, a node or a workload.
 func (s subject) hasNextStep() bool { return s.isEverything() && s.workload.name == "" }
 
 func (s subject) query() url.Values {
@@ -264,6 +265,8 @@ func (o *options) ask(ctx context.Context, about subject) (status.Status, error)
 	if about.hasNextStep() {
 		next = NextStep(reports)
 	}
+
+	// A drill shows that a failover works. Once the history has one that did, real or drilled, status stops suggesting it.
 	if strings.HasPrefix(next.Command, drillRun) && o.hasMovedPod(ctx) {
 		next = status.Next{}
 	}
@@ -317,7 +320,8 @@ func (o *options) checkFlags() error {
 		return usageErrorf("--color=%s: use auto, always or never", o.color)
 	case err != nil || timeout < 0:
 		return usageErrorf("--request-timeout=%s: give a duration, such as 10s", o.overrides.Timeout)
-	case namespace != "" && len(validation.IsDNS1123Label(namespace)) > 0: // it would have no pods, and so pass
+	case namespace != "" && len(validation.IsDNS1123Label(namespace)) > 0:
+		// No pod can be in such a namespace, so status could exit with 0 for a mistyped name.
 		return usageErrorf("--namespace=%s: not the name of a namespace", namespace)
 	}
 	return nil

@@ -26,7 +26,7 @@ func (f firstWrite) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Exec runs a command in a container. It tries a WebSocket and then SPDY, as kubectl does. It needs Open.
+// Exec runs a command in a container. It tries a WebSocket and then SPDY, as kubectl does. The caller must have called Open.
 func (c *Connection) Exec(ctx context.Context, pod *v1.Pod, container string, command []string, in io.Reader, out io.Writer) error {
 	config := c.cluster.config
 	address := c.cluster.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("exec").

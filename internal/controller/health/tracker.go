@@ -22,8 +22,9 @@ type transition struct {
 	from, to Status
 }
 
-// tracker is the state machine that turns readings into verdicts. The caller passes the time, which
-// must not go backwards.
+// tracker is the state machine that turns readings into verdicts. What one source reports about a volume on a node is an
+// observation. If a confirmed failure is no longer reported, and no recovery was seen, it ends as a suspicion: that keeps
+// the node held for a time, but moves no new pod. The caller passes the time, which must not go backwards.
 type tracker struct {
 	rules rules
 
@@ -258,9 +259,12 @@ func (t *tracker) withdraw(key volume.Key, o origin, now time.Time) {
 	case obs.healthy() || !obs.confirmed():
 		t.dropObservation(key, o)
 	case obs.transient:
+		// This failure did not show a lost path: a fence caused it, or the node was only slow to release the volume. If it
+		// were kept as in the last case, it would go on counting for suspectFor after its report had ended.
 		t.dropObservation(key, o)
 	case !attached, e.reportedHealthy(o.source), obs.stalled:
-		// A stall is acted on after a time, which must not pass while no source checks the volume.
+		// The failure must not move another pod if the volume has left the node, or if the same source reports it as healthy
+		// there. And a stall is acted on after a time, which must not pass while no source checks the volume.
 		t.suspect(key, o, now)
 	default:
 		obs.withdrawn = true

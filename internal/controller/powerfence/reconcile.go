@@ -185,7 +185,8 @@ func (c *Controller) observe(node nodestate.NodeWithLease, p *progress) view {
 	recordOfOtherBoot := rec.Phase != "" && rec.BootID != state.BootID
 	fencedBefore := nodestate.HasFenceTaint(node.Node) || recordOfOtherBoot
 
-	// The record is an earlier leader's, whose "off" may still be on its way. It would undo an "on" that is sent before then.
+	// This process has sent no "off", so the record is an earlier leader's, whose "off" may still be on its way. If we
+	// switched the machine on and ended the fence before that arrives, the machine would stay off.
 	if rec.Phase != "" && p.uncertainUntil.IsZero() {
 		p.uncertainUntil = now.Add(c.file.Load().LongestTimeout(node.Node))
 	}
@@ -233,8 +234,11 @@ func (c *Controller) observe(node nodestate.NodeWithLease, p *progress) view {
 		reported = state.Alive()
 	}
 
+	// A boot that was switched off cannot write the Node's status. If it does, the device has switched another machine or
+	// has only suspended this one, and the taint may have let a second writer start.
 	reportsAfterOff := tainted && reported
-	// Renewals alone may be those of a new boot whose registration is slow.
+	// A node that responded during its "off" has no taint, and is caught here. Renewals alone may be those of a new boot
+	// whose registration is slow, so this needs a report too. It needs offSince because a kubelet can forge the record.
 	renewsAfterOff := keepsRenewing && !p.offSince.IsZero() && reported
 	v.survived = reportsAfterOff || renewsAfterOff
 
@@ -248,7 +252,9 @@ func (c *Controller) observe(node nodestate.NodeWithLease, p *progress) view {
 	return v
 }
 
-// isTaintRemovedWhileReady reports whether a node has lost its taint while Kubernetes has yet to notice that it is off.
+// isTaintRemovedWhileReady reports whether another controller has removed our taint from a Node that is still Ready although
+// its machine is off. Harvester removes out-of-service from every Ready node, and would remove a new taint too. So the fence
+// waits until the Ready condition is Unknown.
 func isTaintRemovedWhileReady(node nodestate.NodeWithLease) bool {
 	stillOff := node.RenewTime.Equal(recordOf(node.Node).RenewTime.Time)
 	return stillOff && reportsReady(node.Node) && hold.HasLostFenceTaint(node.Node)
@@ -269,8 +275,13 @@ func (c *Controller) isWanted(node nodestate.NodeWithLease, readsOff bool) bool 
 	silent := c.isOverdue(node.Name) || node.RenewTime.IsZero()
 	failed := nodestate.Reported(node.Node).Unknown() || c.cfg.Evidence.FailedEarly(node.Name)
 	down := failed && silent
+
+	// A paused node is left to its user. If a user or another controller has tainted the node out-of-service, Kubernetes
+	// frees its volumes without us, and a person may be working on the machine.
 	oursToFence := !paused && !nodestate.HasDeliberateOutOfService(node.Node)
 
+	// A power-off ends all pods of the machine. Only the plan knows whether the node calls for one, and whether the limits
+	// and the vetoes of its pods allow it.
 	planned := slices.Concat(c.cfg.Planner.NodesWithOrder(plan.SwitchMachineOff), c.listReboots())
 	// readsOff means that the device found the machine off before we switched it. As in maintenance, its power is then
 	// only read, and the plan has that order for both kinds of node.

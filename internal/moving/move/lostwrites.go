@@ -67,6 +67,8 @@ func (r Reader) writtenVolumes(pods []*v1.Pod, attachments []*storagev1.VolumeAt
 				continue
 			}
 
+			// A pod that has finished or only reads writes nothing. But it explains the VolumeAttachment, which the next
+			// loop would otherwise take for that of a force-deleted writer.
 			used.Insert(pv.Name)
 			if !kube.Finished(pod) && writable.Has(name) {
 				written = append(written, pv)

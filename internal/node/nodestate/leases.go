@@ -95,7 +95,8 @@ type Leases struct {
 	evidence volume.NodeEvidence
 	// mayFailEarly has the nodes whose kubelet ports do not answer while most others do, except those behind a firewall.
 	mayFailEarly sets.Set[string]
-	// others is since when the nodes that do not count as failing have been seen to run.
+	// others has the times since which every node that does not count as failing has shown that it runs. A node waits to
+	// fail until the limits can see all nodes that have stopped with it (others.go).
 	others seenSince
 	// evidenceStands is true while all nodes renew in time and no probe has ended, so that evidence is still current.
 	evidenceStands bool
@@ -166,7 +167,8 @@ type deviceResults struct {
 type failureWait struct {
 	// unknownAt is when this process first saw Ready=Unknown, which starts the reconnect timeout. It is zero before.
 	unknownAt time.Time
-	// reportedAgain is true if the kubelet has ended Ready=Unknown.
+	// reportedAgain is true if the node had failed, and its kubelet has ended Ready=Unknown before renewing its Lease. The
+	// kubelet runs, so that old Lease must not make the node fail again while its Ready condition is not Unknown.
 	reportedAgain bool
 	// waitingSince is when the node would have failed, had it not waited for the Leases of other nodes to expire too.
 	waitingSince time.Time
@@ -285,6 +287,9 @@ func (l *Leases) sync(node string, now time.Time) (renewed bool) {
 // record is the only writer of an observation, so that allInTimeUntil holds for each.
 func (l *Leases) record(node string, seen observation) {
 	l.seen[node] = seen
+
+	// A node stops being in time at once if its machine reads off or its Lease is deleted. Without this, areAllInTime would
+	// go on answering from its last scan, and FindOverdue would notice the node late.
 	if until := seen.inTimeUntil(); until.Before(l.allInTimeUntil) {
 		l.allInTimeUntil = until
 	}
@@ -314,6 +319,8 @@ func (l *Leases) isPastGrace(seen observation, now time.Time) bool {
 	return now.Sub(seen.at) >= l.overdueAfter(seen)
 }
 
+// overdueAfter is how long after its last renewal a Lease counts as expired. A kubelet with a long leaseDurationSeconds
+// renews seldom, and would be overdue between two renewals if only Config.Grace counted.
 func (l *Leases) overdueAfter(seen observation) time.Duration { return max(l.cfg.Grace, seen.grace) }
 
 // isAtRest reports whether all nodes are seen to renew their Leases in time, and none shuts down or reads off.
@@ -368,8 +375,9 @@ func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 		}
 		overdue = append(overdue, node)
 
-		// A failed node may renew its Lease for a moment without becoming Ready, and then fail for good. Silence
-		// does not shorten that wait, because the machine may be booting.
+		// A failed node may renew its Lease for a moment without becoming Ready, and then fail for good. ReadFailed compares
+		// the live Lease with the recorded renewTime, so without this update it would never confirm that failure. A silent
+		// port does not shorten the grace here, because the machine may be booting.
 		failsAgain := l.isPastGrace(seen, now) || l.seemsOff(node, now)
 		if f, failed := l.failed[node]; failed && failsAgain {
 			l.failed[node] = failure{seen.renewTime, f.early}

@@ -10,8 +10,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Preview makes the checks that need no running ha-sidecar, on caches that the caller has filled. It returns the
-// problems of the drivers, and the sorted names of those pods that a disruption budget would keep on a lost path.
+// Preview makes the checks that need no running ha-sidecar, on caches that the caller has filled. It returns the problems of
+// the drivers. It also returns the sorted names of the pods whose eviction a PodDisruptionBudget would deny, if their node
+// lost its path to their volumes.
 func Preview(caches informers.SharedInformerFactory, drivers volume.Drivers, pods []*v1.Pod) (problems []status.Problem, denied []string) {
 	s := newSurveyor(Config{Drivers: drivers, Informers: caches})
 
