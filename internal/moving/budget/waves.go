@@ -104,7 +104,9 @@ func (b *Budget) judge(circuit Circuit, count Count) Domain {
 	d := newDomain(count, b.limits.MaxFailingNodes, b.limits.MaxSilentNodes)
 	d.Lost = slices.DeleteFunc(slices.Clone(paths.Lost), func(node string) bool { return !d.has(node) })
 
-	// A stall shows only when a pod uses its volume, and its move may end in a fence. So there earlier waves count too.
+	// A stall shows only when a pod uses its volume, so one outage of the storage can show on the nodes minutes
+	// apart. Earlier waves therefore count too if a volume hangs. Otherwise each node would be fenced in turn for
+	// a fault of the storage.
 	isWidespread := len(d.Lost) > 1 || paths.Hangs && len(paths.Lost) > 1
 	d.StorageIsDown = isWidespread && paths.MayBeDown
 

@@ -25,6 +25,9 @@ func (h Hold) Extend(more []volume.HeldVolume, now metav1.Time) (*nodepatch.Patc
 	}
 
 	rec.Volumes = slices.Clone(rec.Volumes)
+
+	// The reboot has removed the old mounts. The record gets the new boot ID below, and with that these marks would keep the
+	// node held for mounts that no longer exist.
 	if h.Rebooted {
 		for i := range rec.Volumes {
 			rec.Volumes[i].Fenced = false
@@ -47,7 +50,8 @@ func (h Hold) Extend(more []volume.HeldVolume, now metav1.Time) (*nodepatch.Patc
 			continue
 		}
 		if v.Fenced && !rec.Volumes[i].Fenced {
-			// Earlier reports of the node monitor are about a previous mount.
+			// The node monitor may have reported that an earlier mount of this volume is gone. With the old time, that
+			// report would release the node while it still has the mount that is fenced now.
 			rec.Volumes[i].Fenced = true
 			rec.Volumes[i].Time = now
 		}

@@ -30,7 +30,8 @@ func recordOf(node *v1.Node, driver string) parsedRecord {
 		return parsedRecord{}
 	}
 
-	// An earlier record could lack a volume that has been fenced since.
+	// The cached result counts only for the very same text. An earlier record could lack a volume that has been fenced
+	// since, and BlocksPublish would let the node have volumes beside its old mount.
 	text := node.Annotations[volume.HoldKey(driver)]
 	cached, _ := recentRecords.Get(node.Name)
 	if last, ok := cached.(parsedRecord); ok && last.text == text {

@@ -165,6 +165,8 @@ func HasUnfence(node *v1.Node) bool {
 // UnfenceReason returns the user's reason to release the node, or "" if there is none or it means no.
 func UnfenceReason(node *v1.Node) string {
 	reason := strings.TrimSpace(node.Annotations[volume.AnnotationUnfence])
+
+	// A user who writes "false" means to keep the hold. Taken as a reason, it would release a node that may have old mounts.
 	if kube.MeansNo(reason) {
 		return ""
 	}

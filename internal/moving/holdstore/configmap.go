@@ -86,7 +86,9 @@ func (s *Store) Load(ctx context.Context) error {
 	return nil
 }
 
-// AwaitLoad calls Load until it succeeds, or ctx ends. Without the right to read the holds, it does not wait.
+// AwaitLoad calls Load until it succeeds, or ctx ends. The attacher waits for it: until then, a Node that has registered
+// again seems to have no hold, and a volume could be published under its old mount. Without the right to read the holds,
+// AwaitLoad does not wait.
 func (s *Store) AwaitLoad(ctx context.Context) {
 	retry(ctx, func(ctx context.Context) error {
 		if err := s.Load(ctx); !apierrors.IsForbidden(err) {
@@ -185,7 +187,9 @@ func (s *Store) wantedData() map[string]string {
 			continue
 		}
 
-		// A mount outlives its PersistentVolume. But most deleted Nodes never return, and the ConfigMap must not only grow.
+		// The mount of a fenced volume outlives its PersistentVolume, and another volume could get its LUN. So a hold is
+		// stored even if its volumes are deleted. But most deleted Nodes never return, so above manyHolds such holds are
+		// left out, or the ConfigMap would only grow.
 		if len(s.held) <= manyHolds || h.Err != nil || slices.ContainsFunc(h.Fenced(), s.exists) {
 			data[name] = encode(node, s.cfg.Driver)
 		}

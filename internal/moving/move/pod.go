@@ -208,8 +208,12 @@ func (r Reader) Unordered(pod *v1.Pod, pv *v1.PersistentVolume, onNetwork bool) 
 	case isForManyNodes(pv), IsOwnedBy(pod, "StatefulSet"), !r.AdmitsSecondWriter(pod):
 		return ""
 	case !IsReplica(pod):
+		// A ReplicaSet replaces a pod with a StopDeadline only once it has failed (stopfirst.go). That is not known of any
+		// other controller: an operator may start the successor while the pod still writes.
 		return fmt.Sprintf("PersistentVolume %s has no VolumeAttachment and is for one node, and the successor of pod %s may start before the pod has stopped", pv.Name, PodName(pod))
 	case r.sharesOnItsNode(pod, pv) && !r.IsConfined(pod):
+		// ReadWriteOnce lets several pods share the volume on one node. Their successors are scheduled one by one, and
+		// without a VolumeAttachment nothing keeps them from mounting it on different nodes.
 		return fmt.Sprintf("PersistentVolume %s has no VolumeAttachment and is for one node, and the successor of pod %s may start on another node than the volume's other pods", pv.Name, PodName(pod))
 	}
 	return ""

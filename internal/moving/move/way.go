@@ -97,6 +97,8 @@ func Choose(node Node, pod Pod) (Way, Finding) {
 
 	switch {
 	case pod.Objection.Reason != "":
+		// This comes first, because it holds even if the machine is off. The pod has opted out, or no successor could take
+		// its place on another node.
 		return Stay, pod.Objection
 	case pod.Scatters != "":
 		// Even if the machine is off, the successors could mount the disk on two nodes, which ruins it.
@@ -121,11 +123,15 @@ func Choose(node Node, pod Pod) (Way, Finding) {
 	case node.Unattached && !node.CanFence():
 		return Stay, Finding{Reason: AttachNotRequired}
 	case !node.CanFence():
+		// A node that does not respond may only have lost the API server, while its pods go on writing. A forced deletion
+		// does not stop them, and would start the successor beside them.
 		return Stay, Finding{Reason: NoFence}
 	case pod.Unfenced != "" && node.Fence != volume.ScopeMachine:
 		// A storage fence leaves the pod running, and it could still write to its other volumes.
 		return Stay, Finding{Reason: UnsafeVolume, Detail: pod.Unfenced, Names: pod.Names}
 	case pod.NeighbourVeto.Reason != "":
+		// The fence would also hit a pod that must be left alone, such as one that has opted out. That pod may still work,
+		// and would lose its volume or its machine.
 		return Stay, pod.NeighbourVeto
 	case pod.LosesWrites != "":
 		return Stay, Finding{Reason: FenceLosesWrites, Detail: pod.LosesWrites}

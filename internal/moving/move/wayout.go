@@ -160,6 +160,8 @@ func (f Finding) RemedyFor(s Subject) string {
 	if f.StopsFirst {
 		remedy = withoutDeletion.Replace(remedy)
 	}
+
+	// A drain evicts that pod, and its ReplicaSet would start the successor on another node while the pod still writes.
 	if s.Undrainable.Name != "" {
 		remedy = withoutDrain(s.describeUndrainable()).Replace(remedy)
 	}
