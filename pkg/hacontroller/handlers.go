@@ -59,6 +59,9 @@ func (hac *HAController) onChange(before, after object) {
 		if after == nil {
 			old = nil
 		}
+
+		// A Node that is deleted loses its hold, but its machine keeps the old mounts. The store remembers the last held
+		// version, so that the hold is restored if the kubelet registers again without a reboot.
 		hac.holds.Observe(obj)
 		hac.enqueueNode(old, obj)
 	}

@@ -57,7 +57,8 @@ func (hac *HAController) holdNode(ctx context.Context, l *live, ops []*operation
 	}
 
 	if l.responds() != responded {
-		// The node's failure may have been the only reason to move.
+		// The patch has returned a newer Node than the one from which the steps were decided. If the node has just come
+		// back, those steps would fence or evict pods that work. So none of them runs before the next live read.
 		for _, op := range ops {
 			op.next = decision{step: stepWait}
 			op.outdated = true
@@ -131,6 +132,9 @@ func (hac *HAController) volumesToHold(ctx context.Context, ops []*operation) (v
 		}
 	}
 
+	// A network fence blocks the node's addresses, so it also cuts off volumes that are in no move, even those of
+	// another driver of the same storage cluster. Their old mounts could write again once the fence is lifted, so the
+	// hold lists them as fenced too.
 	for _, va := range hac.caches.vasByNode(ops[0].node) {
 		cutOff := slices.ContainsFunc(ops, func(op *operation) bool { return op.hasNetworkFence(va.Spec.Attacher) || hac.sharesBlocklist(op, va) })
 		if cutOff && pvOf(va) != "" {

@@ -110,7 +110,9 @@ func (hac *HAController) attachments(node string) []*storagev1.VolumeAttachment 
 	})
 }
 
-// handles reports whether a VolumeAttachment is this controller's to move. No other would unpin it.
+// handles reports whether a VolumeAttachment is this controller's to move. If its driver has a sidecar, that sidecar moves
+// it, and finishes its own fence records. But one with our finalizer is always ours, because no other controller would
+// remove that finalizer.
 func (hac *HAController) handles(va *storagev1.VolumeAttachment) bool {
 	if hac.drivers.Name() == "" || hac.fences.pinnerOf(va) != nil {
 		return true

@@ -32,8 +32,9 @@ func (hac *HAController) syncVolumesInUse(ctx context.Context, l *live) error {
 	fenced := l.hold.FencedThisBoot()
 	attached := hac.attachedVolumes(node.Name)
 	for _, v := range l.hold.Record.Volumes {
-		// Kubernetes would attach a volume that is missing from the list elsewhere, so only one that the node can no
-		// longer write is removed.
+		// kube-controller-manager takes a volume that is missing from volumesInUse for unmounted, and may give it to another
+		// node. So a volume is removed only if it was fenced in this boot and its VolumeAttachment is gone. The node could
+		// still write any other.
 		gone := fenced.Has(v.PV) && !attached.Has(v.PV)
 		if name := hac.drivers.UniqueName(v.Handle); gone && listed.Has(name) {
 			detached.Insert(name)

@@ -60,6 +60,8 @@ func (hac *HAController) unfenced(pod *v1.Pod, op *operation, l *live) string {
 // unfencedBeyond describes what a pod and those that it owns can write beyond the operation's volumes. A volume of
 // another sidecar is left out if counts returns true for its attachment.
 func (hac *HAController) unfencedBeyond(owner *v1.Pod, op *operation, l *live, counts func(*storagev1.VolumeAttachment) bool) (unfenced string) {
+	// An owner, such as a VM's pod, writes the volumes of the pods that it owns. If one of those is outside the fence, the
+	// owner would go on writing it beside its successor.
 	for _, pod := range l.withOwned(owner) {
 		claims := hac.claimsOf(pod, op, l)
 		for i, c := range claims {
@@ -123,6 +125,8 @@ func (hac *HAController) signalFenced(ctx context.Context, l *live, op *operatio
 		return nil
 	}
 
+	// removePods deletes all of op.pods. A pod whose other volume a peer has not fenced yet could still write that
+	// volume beside its successor.
 	op.pods = free
 	return hac.removePods(ctx, l, op)
 }

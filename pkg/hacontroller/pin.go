@@ -78,6 +78,9 @@ func (hac *HAController) hasNothingLeftToFence(l *live, op *operation, va *stora
 	if hac.isWantedOnDirtyNode(l, op, va) || hac.isInUse(l, va) {
 		return false
 	}
+
+	// Only a reboot or the node monitor shows that the old mount is gone. Without either, the move would end with no
+	// acknowledgement, and a second node would get a volume that this one may still write.
 	return op.hasRebooted(l) || l.hold.IsCleanOf(pvOf(va), hold.Evidence{Clean: hac.nodeClean})
 }
 
@@ -120,6 +123,8 @@ func (hac *HAController) needsFencedHold(l *live, op *operation) bool {
 	// A kubelet mounts a volume only for a pod, and reports it in volumesInUse first.
 	wasNeverWanted := len(op.planned)+len(op.unplanned) == 0 && !slices.ContainsFunc(op.vas, func(va *storagev1.VolumeAttachment) bool { return hac.isInUse(l, va) })
 
+	// A reboot removes the old mounts, but the new boot may have mounted the volume again before it was detached. So the
+	// node stays held as fenced, unless the VolumeAttachments were deleted before that boot, or no pod there wanted them.
 	neverMounted := op.hasRebooted(l) && (op.progress.deletedInOldBoot || wasNeverWanted)
 	return op.record != nil && !neverMounted
 }
@@ -149,6 +154,9 @@ func (hac *HAController) unpin(ctx context.Context, l *live, op *operation, va *
 		if hac.clock.Since(op.progress.reachedAt(MilestonePodsGone)) < keepOffWait {
 			return keepOffRetry, nil
 		}
+
+		// Nothing denies a new VolumeAttachment, and a pod on the node still uses the volume. kube-controller-manager would
+		// attach it there again as soon as this one is gone, so the finalizer stays.
 		if hac.isWantedOnDirtyNode(l, op, va) {
 			hac.refuse(ctx, va, move.Finding{Reason: ReasonNotKeptOff}, RefusedEventReason)
 			return hac.interval, nil

@@ -152,7 +152,8 @@ func (p *progress) observe(op *operation, l *live) {
 	}
 
 	if op.record == nil {
-		// Any fence was for a record that has been removed: the volumes may be published again.
+		// If there was a record, it has been removed, and the volumes may have been published to the node again since. An
+		// earlier acknowledgement then shows nothing, and would let the next record delete the pods without a fence.
 		clear(p.fences)
 	}
 }

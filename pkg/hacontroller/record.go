@@ -36,6 +36,9 @@ func (hac *HAController) record(ctx context.Context, l *live, op *operation) err
 		if volume.Fenced(va) {
 			return nil
 		}
+
+		// The finalizer of a PinningFencer goes into the same write as the record. That fence deletes the VolumeAttachment
+		// while the pods exist, and without the finalizer Kubernetes would attach the volume to the same node again.
 		updated, err := hac.recordVA(ctx, va, value, op.finalizersWithPin(va))
 		if err != nil {
 			return fmt.Errorf("writing the fence record on VolumeAttachment %s: %w", va.Name, err)

@@ -81,8 +81,8 @@ func (hac *HAController) refuseUnfence(ctx context.Context, l *live) error {
 	return nil
 }
 
-// withHandles adds the handles of migrated volumes, which older versions did not record. A volume
-// without a handle counts as gone.
+// withHandles adds the handles of migrated in-tree volumes, which older versions did not record. The hold takes a volume
+// without a handle for deleted, and would release the node although it may still have the old mount.
 func (hac *HAController) withHandles(ctx context.Context, rec volume.HoldRecord) (volume.HoldRecord, error) {
 	rec.Volumes = slices.Clone(rec.Volumes)
 	for i, v := range rec.Volumes {

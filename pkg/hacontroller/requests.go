@@ -79,6 +79,9 @@ func union(a, b []volume.Target) []volume.Target {
 			a[i].PodUIDs = sets.List(sets.New(a[i].PodUIDs...).Insert(t.PodUIDs...))
 			a[i].StayingPodUIDs = slices.Concat(a[i].StayingPodUIDs, t.StayingPodUIDs)
 			a[i].NodeFailed = a[i].NodeFailed || t.NodeFailed
+
+			// The closures now move as one, so the objection of either to a fence holds for both. Otherwise a pod that can
+			// write beyond the fence could be force-deleted with the others.
 			a[i].NoFence = cmp.Or(a[i].NoFence, t.NoFence)
 		}
 	}

@@ -54,6 +54,9 @@ const ifPodsDoNotStop, ifPodsStop = true, false
 // whether they could if they did not stop.
 func (hac *HAController) applyRule(op *operation, l *live, stuck bool) Reason {
 	pods := move.Pod{Stuck: stuck}
+
+	// The Targeter also sees the pods outside this move, such as one that has opted out and that the fence would cut off.
+	// Nothing below checks those, so its objection stands.
 	for _, t := range op.targets {
 		pods.Unfenced = cmp.Or(pods.Unfenced, t.NoFence)
 	}
@@ -118,9 +121,13 @@ func (hac *HAController) whyOff(op *operation, l *live) string {
 		return nodestate.ReportedWith(nil, nodestate.Signs{Destroyed: true}).Off
 	}
 
-	// A user may delete the Node of a machine that runs, and its pods go on writing.
+	// A user may delete the Node of a machine that runs, and its pods go on writing. So a deletion counts only with
+	// --trust-node-deletion, and even then not if the node responded when it was last seen.
 	trust := nodestate.Trust{Shutdown: hac.trustShutdown, Deletion: hac.trustDeletion && !op.progress.nodeResponded}
 	state := nodestate.Of(l.node, nodestate.Signs{Failed: l.failed}, trust)
+
+	// A halted VM may resume. Its platform takes its own disks from it before another node gets them, but it could write any
+	// other volume again. The plan has checked this from caches, and here it is checked for the live pods.
 	if state.Halted && hac.hasOnlyPlatformDisks(op, l) {
 		state = state.ForPlatformDisks()
 	}
