@@ -51,7 +51,9 @@ func (c *Controller) isEmptying(node *v1.Node, p *progress) bool {
 		return false
 	}
 
-	// The Planner of a new leader does not know yet whether it moves a pod that tolerates the taint.
+	// For at most detachTimeout, the machine also stays off while it has VolumeAttachments or pods with claims. The
+	// Planner of a new leader needs that time to decide whether it moves a pod that tolerates the taint, which a new
+	// boot would start again.
 	detaching := c.hasVolumes(node.Name) && c.cfg.Clock.Since(p.taintedSince) < detachTimeout
 	return detaching || len(c.listEvicted(node, p)) > 0
 }
@@ -70,7 +72,8 @@ func (c *Controller) listEvicted(node *v1.Node, p *progress) (pods []*v1.Pod) {
 		// Pods with a nodeName are created without end. They have never run, and a kubelet rejects them for the taint.
 		neverRuns := pod.CreationTimestamp.After(taintedAt.Time) && !tolerates(pod, *taint)
 
-		// A pod without a claim that cannot be deleted must not keep the machine off for ever.
+		// A pod that we have failed to delete must not keep the machine off for ever, unless it has a claim. A new boot
+		// could start that pod with its volume, and the deletion may yet succeed and start a successor beside it.
 		harmless := p.deletionTried && !hasClaim(pod)
 		if isEvicted(pod, *taint) && !neverRuns && !harmless {
 			pods = append(pods, pod)

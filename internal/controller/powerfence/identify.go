@@ -37,6 +37,9 @@ func (c *Controller) compareAgain(ctx context.Context, t trust, node *v1.Node, m
 	}
 
 	now := t.resultOf(node, m)
+
+	// Entries are often swapped or shifted together. If this one names another machine, the mark lets whyTestIsNeeded find
+	// it, so that the unproven entries of other nodes are not used either.
 	if now.IsVeto() {
 		c.findings.noteVeto(node.Name)
 	}

@@ -21,7 +21,8 @@ func (c *Controller) renewsLease(node string) bool {
 	return !c.isOverdue(node) && !c.leases.RenewTime(node).IsZero()
 }
 
-// isUp reports whether a node counts as working, for the limits and the control plane's quorum.
+// isUp reports whether a node counts as working, for the limits and the control plane's quorum. One with an overdue Lease
+// does not: nodes that fail together become Unknown one by one, and the later ones would seem to work meanwhile.
 func (c *Controller) isUp(node *v1.Node) bool {
 	return c.stateOf(node).Phase() == nodestate.Up && !isBeingFenced(node)
 }

@@ -118,7 +118,8 @@ func (c *Controller) findGeneralObstacle(nodes []*v1.Node) string {
 		return "all power fencing is stopped. If no user has stopped it, a node kept running after its device had reported it off; " + c.howToResume()
 	}
 
-	// Such a node may have outlived its "off". The devices of other nodes may then be as wrong.
+	// A node that renews its Lease after its "off" has either booted, or was never off because its device switches another
+	// machine. Until its boot ID shows which, the devices of the other nodes may be as wrong, so none is used.
 	for _, node := range nodes {
 		wasOff := nodestate.HasFenceTaint(node) || c.isRenewingAfterOff(node.Name)
 		if wasOff && c.renewsLease(node.Name) {
@@ -137,6 +138,7 @@ func (c *Controller) findSuspectDevice(node *v1.Node, f *power.File) string {
 		}
 	}
 
+	// Such a device would confirm any "off" at once, and the node would be tainted out-of-service while it still writes.
 	if metav1.HasAnnotation(node.ObjectMeta, AnnotationReadsOff) {
 		return "its power device read it as off while it ran (annotation " + AnnotationReadsOff + "), so the device may be another machine's"
 	}

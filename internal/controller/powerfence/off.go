@@ -86,7 +86,9 @@ func (c *Controller) switchOff(ctx context.Context, node nodestate.NodeWithLease
 		p.uncertainUntil = c.cfg.Clock.Now() // there is no earlier call
 	}
 
-	// The write proves that the API server works and the Node is unchanged. The next leader resumes from it.
+	// No "off" is sent unless this write succeeds. It shows that the API server works, and that the Node has not
+	// changed since it was read. And without the record, a new leader would not know that the machine may be off, and
+	// would never switch it on.
 	rec := nodestate.PowerRecord{Phase: nodestate.PowerSwitchingOff, BootID: node.Status.NodeInfo.BootID}
 	if _, err := c.writeRecord(ctx, node.Node, rec, withoutPowerTaint(node.Node)); err != nil {
 		return err
@@ -101,6 +103,8 @@ func (c *Controller) switchOff(ctx context.Context, node nodestate.NodeWithLease
 	// The witnesses are other devices of the machine, such as its BMC beside an outlet. None of them may still read it as
 	// on.
 	if err := c.call.SwitchOff(ctx, m, m.Witnesses(t.startable(node.Node))); err != nil {
+		// A call that has failed or timed out may still take effect. If the machine were switched on before then, the late
+		// "off" would leave it off.
 		p.uncertainUntil = c.cfg.Clock.Now().Add(c.file.Load().LongestTimeout(node.Node))
 		p.attempts++
 		return fmt.Errorf("switching the machine off: %w", err)
@@ -190,6 +194,8 @@ func (c *Controller) recordOff(ctx context.Context, before nodestate.NodeWithLea
 
 	switch {
 	case !silent:
+		// The device may have switched another machine. The taint makes Kubernetes detach the volumes without waiting for an
+		// unmount, so it would give those of a running node a second writer.
 		consequence = "The node responded during that call, so no pod is moved"
 	case !nodestate.HasDeliberateOutOfService(node.Node):
 		taints = nodestate.WithFenceTaint(node.Node, boot, c.cfg.Clock.Now())

@@ -71,6 +71,9 @@ func (l *Leases) evaluatePorts(now time.Time) (e volume.NodeEvidence, mayFailEar
 		if seen.deviceChecked {
 			e.DeviceChecked = append(e.DeviceChecked, name)
 		}
+
+		// The port of a node behind a firewall never answers, whether its machine runs or not. If that counted as silence,
+		// one late renewal could get a working node fenced.
 		if !filtered {
 			cutOff = append(cutOff, name)
 		}
@@ -230,6 +233,9 @@ func (l *Leases) earlyEvidenceOf(name string, now time.Time) earlyEvidence {
 	// One of two nodes is no majority, so the other never counts as silent.
 	lacksWitnesses := len(l.seen) <= 2 && !p.answers()
 	probeIsUseless := p.probedAt.IsZero() || lacksWitnesses
+
+	// A late Lease is then all that is known, and a kubelet that restarts causes one too. With RequireSilence that is not
+	// enough to fence the node, which fails only once its Ready condition is Unknown.
 	if probeIsUseless && !l.cfg.RequireSilence {
 		return leaseAlone
 	}

@@ -96,7 +96,8 @@ func (l *Leases) Confirm(ctx context.Context, name string) (State, error) {
 	return state, nil
 }
 
-// ReadFailed reports whether a node has failed, and its Lease on the API server has not been renewed since.
+// ReadFailed reports whether a node has failed, and its Lease on the API server has not been renewed since. The informer may
+// be behind, so the recorded failure alone could get a node fenced that is back.
 func (l *Leases) ReadFailed(ctx context.Context, node string) (bool, error) {
 	last, failed := l.failedWith(node)
 	if !failed {
@@ -130,6 +131,8 @@ func (l *Leases) ReadRenewed(ctx context.Context, node string) (bool, error) {
 // ReadStillFailed is ReadFailed, and false after an outage of the API server until the node has had time to renew
 // its Lease.
 func (l *Leases) ReadStillFailed(ctx context.Context, node string) (bool, error) {
+	// No kubelet can renew its Lease while the API server is down, so an old Lease shows nothing just after an outage. The
+	// node may have recovered meanwhile, and its machine would be switched off for nothing.
 	gone := l.IsGone(node)
 	if !gone && l.couldRenewFor(l.cfg.Clock.Now()) < min(RenewedWithin, l.cfg.Grace) {
 		return false, nil

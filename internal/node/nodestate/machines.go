@@ -16,7 +16,8 @@ func (l *Leases) findMachines(now time.Time) (machines map[string]volume.Machine
 			continue
 		}
 
-		// A few lost packets do not make a machine silent.
+		// A few lost packets do not make a machine silent. The pods of a silent machine are left to Kubernetes' eviction
+		// (internal/controller/toleration). If they still ran, their successors would write the same shares beside them.
 		p := l.ports[name]
 		answers := seen.answered && p.silentTime() < silentFor && !l.seemsOff(name, now)
 		if !p.refusedSince.IsZero() && isFirewall() {

@@ -70,6 +70,8 @@ func (s State) findOffTaint(node *v1.Node, withShutdown bool) string {
 		}
 
 		shutDown := withShutdown && taint.Key == taintShutdown
+
+		// Harvester sets out-of-service after a timeout, without any fence, so that machine may still write.
 		if shutDown || s.isProvenOffBy(taint) && !isHarvestersTaint(node, taint) {
 			return taint.Key
 		}
@@ -81,6 +83,8 @@ func (s State) findOffTaint(node *v1.Node, withShutdown bool) string {
 // one that a user sets with confirm-off, name a boot. They count only for that boot, and while the node shows no life:
 // Ready is Unknown or, after a fence, the Lease is as it was when the node failed.
 func (s State) isProvenOffBy(taint v1.Taint) bool {
+	// A taint can still be on the Node after its machine has started again. Without the comparison of the boot IDs, a
+	// failure of the new boot would find it there, and the pods would be force-deleted without a fence.
 	if IsConfirmation(taint) {
 		return s.Unknown() && ConfirmedBoot(taint) == s.BootID
 	}

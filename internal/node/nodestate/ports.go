@@ -266,6 +266,9 @@ func (l *Leases) recordProbes(began time.Time, names []string, results []probeRe
 		endedTogether := seen.renewed && !seen.answered
 		isLong := l.ports[name].silentTime() >= silentFor
 
+		// If the port refuses after this, the machine counts as rebooted, and its pods are left to Kubernetes' eviction
+		// (internal/controller/toleration). But after a few lost probes, or while our own network drops them, those pods
+		// still run, and their successors would be second writers.
 		if seen.wasSilent && (isLong || endedTogether) && reachesOthers() {
 			seen.wasGone = true
 			l.record(name, seen)
