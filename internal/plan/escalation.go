@@ -118,13 +118,16 @@ func (p *planner) planMove(n *nodePlan, cause failure) *plannedMove {
 		return p.planMoveWith(n.asIfOff, cause)
 	case n.fallback == nil:
 		return p.planMoveWith(n, cause)
-	case hasSidecar(p.clusterView, cause.key.Handle):
-		// The ha-sidecar in the driver's pod sets the storage fence. The fallback waits until that has timed out.
-		return p.planMoveWith(n.fallback, cause)
 	}
 
 	// The fallback quotes storageRefusal in its messages. All moves of the node share that field, so it is reset for each.
 	n.fallback.storageRefusal = move.Finding{}
+
+	// The ha-sidecar in the driver's pod sets the storage fence. The fallback waits until that has timed out.
+	if hasSidecar(p.clusterView, cause.key.Handle) {
+		return p.planMoveWith(n.fallback, cause)
+	}
+
 	m := p.planMoveWith(n, cause)
 
 	// The storage fence cannot be used, so the machine fence may take its place.

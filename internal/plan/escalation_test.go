@@ -98,6 +98,17 @@ func TestMachineIsSwitchedOffOnlyIfTheStorageDoesNotAnswer(t *testing.T) {
 	}
 }
 
+func TestPowerOffShowsTheRefusalOfAPodOnlyToItsNamespace(t *testing.T) {
+	w := plantest.Hung("volume data class=narrow").Add("pod db-0 on=n1 uses=data has=hostPath")
+	d := plantest.Decide(withAllFences(w), w.Now)
+
+	for namespace, shown := range map[string]bool{"default": true, "bank": false} {
+		if event := d.Answers[0].Primary().EventMessageIn(namespace, d.Nodes["n1"].Subject); strings.Contains(event, "default/db-0") != shown {
+			t.Errorf("namespace %s gets: %s", namespace, event)
+		}
+	}
+}
+
 func TestPowerOffNamesWhatStopsTheStorageFence(t *testing.T) {
 	for line, want := range map[string]string{
 		"attached data n1 annotation=unfit=1": "it is unfit",

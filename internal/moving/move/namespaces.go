@@ -22,6 +22,8 @@ func NamespacesOf(pods ...*v1.Pod) (all Namespaces) {
 func (n Namespaces) With(names ...string) Namespaces {
 	for _, name := range names {
 		switch {
+		case name == "":
+			// A cluster-wide object has no namespace.
 		case n.First == "":
 			n.First = name
 		case name != n.First:
@@ -53,6 +55,19 @@ func (f Finding) NamingNamespace(names ...string) Finding {
 	return f
 }
 
+// Quoting returns the finding with a note that its texts have the Message of another, as worded for a subject.
+func (f Finding) Quoting(other Finding, s Subject) Finding {
+	if other.Reason == "" {
+		return f
+	}
+
+	for _, named := range []Namespaces{other.Names, s.VetoNames, {First: s.Undrainable.Namespace}} {
+		f.Names = f.Names.With(named.First)
+		f.Names.HasMore = f.Names.HasMore || named.HasMore
+	}
+	return f
+}
+
 // EventMessageIn is EventMessage for the users of a namespace. It leaves out what names an object of another one.
 func (f Finding) EventMessageIn(namespace string, s Subject) string {
 	if f.Names.HasOtherThan(namespace) {
@@ -61,6 +76,9 @@ func (f Finding) EventMessageIn(namespace string, s Subject) string {
 
 	if s.VetoNames.HasOtherThan(namespace) {
 		s.Veto = "a pod of another namespace must not be fenced"
+		if s.Precaution != "" {
+			s.Precaution = "have an administrator run kubectl ha-sidecar status"
+		}
 	}
 	s.HidesUndrainable = s.Undrainable.Namespace != namespace
 	return f.EventMessage(s)

@@ -49,14 +49,15 @@ func DecisionOf(p plan.Plan) Decision {
 }
 
 // Decide plans for a snapshot.
-func Decide(s plan.Snapshot, now time.Time) Decision { return DecisionOf(plan.Make(s, now)) }
+func Decide(s plan.Snapshot, now time.Time) Decision {
+	p := plan.Make(s, now)
+	mustNameNothingToStrangers(p)
+	return DecisionOf(p)
+}
 
 // Decide decides and keeps the memory for the next time.
 func (w *World) Decide() Decision {
-	p := plan.Make(w.Snapshot(), w.Now)
-	w.mustNameNothingToStrangers(p)
-
-	d := DecisionOf(p)
+	d := Decide(w.Snapshot(), w.Now)
 	w.Memory = d.Memory
 	return d
 }

@@ -1,22 +1,18 @@
 package plantest
 
 import (
+	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/plan"
 )
 
-// mustNameNothingToStrangers panics if an event in a namespace without pods would name a namespace of the world. So each
-// test of the planner also checks that the findings it reaches know the namespaces that they name.
-func (w *World) mustNameNothingToStrangers(p plan.Plan) {
-	var namespaces []string
-	for _, claim := range w.claims {
-		if !slices.Contains(namespaces, claim.Namespace) {
-			namespaces = append(namespaces, claim.Namespace)
-		}
-	}
+// namespacedObject matches how today's messages name an object in a namespace, or a namespace.
+var namespacedObject = regexp.MustCompile(`(pod|claim|with|name) [a-z0-9-]+/|no Namespace | default/`)
 
+// mustNameNothingToStrangers panics if an event in a namespace without pods would name an object of another. So each test
+// of the planner also checks that the findings it reaches know the namespaces that they name.
+func mustNameNothingToStrangers(p plan.Plan) {
 	for _, vol := range p.Volumes {
 		findings := slices.Clone(vol.Findings)
 		if vol.Leads {
@@ -28,11 +24,8 @@ func (w *World) mustNameNothingToStrangers(p plan.Plan) {
 		}
 
 		for _, finding := range findings {
-			message := finding.EventMessageIn("strangers", p.Nodes[vol.Key.Node].Subject)
-			for _, namespace := range namespaces {
-				if strings.Contains(message, " "+namespace+"/") || strings.Contains(message, "Namespace "+namespace) {
-					panic("a finding lacks Naming, so another namespace would get this event: " + message)
-				}
+			if message := finding.EventMessageIn("strangers", p.Nodes[vol.Key.Node].Subject); namespacedObject.MatchString(message) {
+				panic("a finding lacks Naming, so another namespace would get this event: " + message)
 			}
 		}
 	}
