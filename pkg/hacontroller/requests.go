@@ -78,6 +78,7 @@ func union(a, b []volume.Target) []volume.Target {
 		} else {
 			a[i].PodUIDs = sets.List(sets.New(a[i].PodUIDs...).Insert(t.PodUIDs...))
 			a[i].StayingPodUIDs = slices.Concat(a[i].StayingPodUIDs, t.StayingPodUIDs)
+			a[i].StopFirstUIDs = slices.Sorted(slices.Values(slices.Concat(a[i].StopFirstUIDs, t.StopFirstUIDs)))
 			a[i].NodeFailed = a[i].NodeFailed || t.NodeFailed
 
 			// The closures now move as one, so the objection of either to a fence holds for both. Otherwise a pod that can

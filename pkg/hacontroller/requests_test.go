@@ -51,13 +51,13 @@ func TestNameCountsOnlyForTheNodeThatItWasSentFor(t *testing.T) {
 
 func TestOverlappingClosuresAreJoinedWithAllTheirLimits(t *testing.T) {
 	r := &requests{byNode: map[string]sets.Set[string]{}, targeter: &fakeTargets{byPV: map[string][]Target{
-		"a": {{PV: "a", Node: node1, PodUIDs: []types.UID{"p"}, StayingPodUIDs: []types.UID{"r"}, NodeFailed: true, NoFence: "hostPath"}},
-		"b": {{PV: "a", Node: node1, PodUIDs: []types.UID{"q"}}, {PV: "b", Node: node1}},
+		"a": {{PV: "a", Node: node1, PodUIDs: []types.UID{"p"}, StayingPodUIDs: []types.UID{"r"}, StopFirstUIDs: []types.UID{"p"}, NodeFailed: true, NoFence: "hostPath"}},
+		"b": {{PV: "a", Node: node1, PodUIDs: []types.UID{"q"}, StopFirstUIDs: []types.UID{"q"}}, {PV: "b", Node: node1}},
 	}}}
 	r.Targets("a")
 	r.Targets("b")
 	want := [][]Target{{
-		{PV: "a", Node: node1, PodUIDs: []types.UID{"p", "q"}, StayingPodUIDs: []types.UID{"r"}, NodeFailed: true, NoFence: "hostPath"},
+		{PV: "a", Node: node1, PodUIDs: []types.UID{"p", "q"}, StayingPodUIDs: []types.UID{"r"}, StopFirstUIDs: []types.UID{"p", "q"}, NodeFailed: true, NoFence: "hostPath"},
 		{PV: "b", Node: node1},
 	}}
 	if diff := cmp.Diff(want, r.TargetsOn(node1)); diff != "" {
