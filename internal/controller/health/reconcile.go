@@ -127,8 +127,10 @@ func (m *Monitor) syncPod(name types.NamespacedName, now time.Time) {
 
 	// A kubelet probes a volume before it has mounted it, and a driver may find no fault in a path that does not exist
 	// yet. Counted as a recovery, that would end the suspicion that the previous pod has left on this node.
-	if !volumesMounted(pod) && !m.tracker.hasObservations(podOrigin(pod.UID)) {
-		readings = slices.DeleteFunc(readings, func(r volume.Reading) bool { return len(r.Conditions) == 0 })
+	if !volumesMounted(pod) {
+		readings = slices.DeleteFunc(readings, func(r volume.Reading) bool {
+			return len(r.Conditions) == 0 && !m.tracker.hasObservation(podOrigin(pod.UID), r.Key)
+		})
 	}
 
 	m.tracker.observeObject(podOrigin(pod.UID), readings, now)

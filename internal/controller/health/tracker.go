@@ -202,6 +202,8 @@ func (t *tracker) podIsReadySince(o origin, readyAt, now time.Time) {
 
 func (t *tracker) hasObservations(o origin) bool { return len(t.byOrigin[o]) > 0 }
 
+func (t *tracker) hasObservation(o origin, key volume.Key) bool { return t.byOrigin[o].Has(key) }
+
 func (t *tracker) dropObservation(key volume.Key, o origin) {
 	delete(t.entries[key].observations, o)
 	delete(t.byOrigin[o], key)
