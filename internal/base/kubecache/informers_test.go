@@ -187,3 +187,26 @@ func TestTrimKeepsSinceWhenAPodWaitsToStart(t *testing.T) {
 		}
 	}
 }
+
+func TestTrimKeepsWhatMakesAPodNeedAFeatureOfItsNode(t *testing.T) {
+	for name, change := range map[string]func(*v1.PodSpec){
+		"options of a bind mount": func(s *v1.PodSpec) {
+			s.Containers[0].VolumeMounts = []v1.VolumeMount{{Name: "token", BindMountOptions: []string{"noexec"}}}
+		},
+		"a kind of certificate": func(s *v1.PodSpec) {
+			s.Volumes[0].Projected.Sources = []v1.VolumeProjection{{PodCertificate: &v1.PodCertificateProjection{KeyType: "MLDSA44"}}}
+		},
+		"a rule that restarts all containers": func(s *v1.PodSpec) {
+			s.Containers[0].RestartPolicyRules = []v1.ContainerRestartRule{{Action: v1.ContainerRestartRuleActionRestartAllContainers}}
+		},
+	} {
+		pod := &v1.Pod{Spec: v1.PodSpec{
+			Containers: []v1.Container{{Name: "c"}},
+			Volumes:    []v1.Volume{{Name: "token", VolumeSource: v1.VolumeSource{Projected: &v1.ProjectedVolumeSource{}}}},
+		}}
+		change(&pod.Spec)
+		if !needsNodeFeatures(trimmed(t, pod).(*v1.Pod)) {
+			t.Errorf("%s: the cached pod needs no feature", name)
+		}
+	}
+}

@@ -7,6 +7,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/version"
+	"k8s.io/component-helpers/nodedeclaredfeatures"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/volumehealth"
@@ -75,30 +77,10 @@ func without[T any](list []T, drop func(T) bool) []T {
 }
 
 func trimPod(pod *v1.Pod) {
-	// Projected volumes hold no data, and the token volume's name differs in each pod.
-	projected := map[string]bool{}
-	pod.Spec.Volumes = without(pod.Spec.Volumes, func(vol v1.Volume) bool {
-		projected[vol.Name] = vol.Projected != nil
-		return projected[vol.Name]
-	})
-	for _, list := range [][]v1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
-		for i := range list {
-			c := &list[i]
-			list[i] = v1.Container{
-				Name: c.Name, VolumeDevices: c.VolumeDevices, Args: kube.TrimArgs(c),
-				VolumeMounts: without(c.VolumeMounts, func(m v1.VolumeMount) bool { return projected[m.Name] && len(m.BindMountOptions) == 0 }),
-				// Placement needs the requests, host ports and required kubelet features.
-				Resources:     v1.ResourceRequirements{Requests: c.Resources.Requests},
-				Ports:         without(c.Ports, func(p v1.ContainerPort) bool { return p.HostPort == 0 }),
-				RestartPolicy: c.RestartPolicy, RestartPolicyRules: c.RestartPolicyRules,
-			}
-		}
-	}
-	for i := range pod.Spec.EphemeralContainers {
-		c := &pod.Spec.EphemeralContainers[i]
-		*c = v1.EphemeralContainer{EphemeralContainerCommon: v1.EphemeralContainerCommon{
-			Name: c.Name, VolumeMounts: c.VolumeMounts, VolumeDevices: c.VolumeDevices,
-		}}
+	// Placement infers these features from fields that change with each release of Kubernetes. Without them, a pod could be
+	// deleted for a node that the scheduler rejects.
+	if !needsNodeFeatures(pod) {
+		trimContainers(pod)
 	}
 	pod.Spec.HostAliases, pod.Spec.ImagePullSecrets, pod.Spec.DNSConfig = nil, nil, nil
 	// During a resize, a pod's allocated resources differ from its requests.
@@ -131,6 +113,41 @@ func trimPod(pod *v1.Pod) {
 			}
 			*s = trimmed
 		}
+	}
+}
+
+// needsNodeFeatures reports whether a pod can run only on a node that declares some feature. Few pods do.
+func needsNodeFeatures(pod *v1.Pod) bool {
+	required, err := nodedeclaredfeatures.DefaultFramework.InferForPodScheduling(&nodedeclaredfeatures.PodInfo{Spec: &pod.Spec}, version.MajorMinor(1, 0))
+	return err != nil || !required.IsEmpty()
+}
+
+// trimContainers keeps of the containers and volumes what shows which data a pod writes, and where it fits.
+func trimContainers(pod *v1.Pod) {
+	// Projected volumes hold no data, and the token volume's name differs in each pod.
+	projected := map[string]bool{}
+	pod.Spec.Volumes = without(pod.Spec.Volumes, func(vol v1.Volume) bool {
+		projected[vol.Name] = vol.Projected != nil
+		return projected[vol.Name]
+	})
+	for _, list := range [][]v1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
+		for i := range list {
+			c := &list[i]
+			list[i] = v1.Container{
+				Name: c.Name, VolumeDevices: c.VolumeDevices, Args: kube.TrimArgs(c),
+				VolumeMounts: without(c.VolumeMounts, func(m v1.VolumeMount) bool { return projected[m.Name] }),
+				// Placement needs the requests, the host ports, and which init containers keep running.
+				Resources:     v1.ResourceRequirements{Requests: c.Resources.Requests},
+				Ports:         without(c.Ports, func(p v1.ContainerPort) bool { return p.HostPort == 0 }),
+				RestartPolicy: c.RestartPolicy,
+			}
+		}
+	}
+	for i := range pod.Spec.EphemeralContainers {
+		c := &pod.Spec.EphemeralContainers[i]
+		*c = v1.EphemeralContainer{EphemeralContainerCommon: v1.EphemeralContainerCommon{
+			Name: c.Name, VolumeMounts: c.VolumeMounts, VolumeDevices: c.VolumeDevices,
+		}}
 	}
 }
 
