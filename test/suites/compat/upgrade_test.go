@@ -52,7 +52,12 @@ func eachTakesOver(t *testing.T, last release) {
 		versions = slices.Repeat(versions, 3)
 	}
 
-	fx := start(t, last, func(*rig.Config) {})
+	// Earlier versions read another field of a kubelet's report, and the first has no node monitor. But all of them ask the
+	// controller plugin whether a volume is abnormal.
+	fx := start(t, last, func(cfg *rig.Config) {
+		cfg.Health = "legacy"
+		cfg.SidecarArgs = append(cfg.SidecarArgs, "--legacy-abnormal=failover")
+	})
 	for _, name := range []string{"steady-1", "steady-2"} {
 		fx.steady[name] = fx.database(rig.Context(t, changeTimeout), name, "").UID
 	}
