@@ -16,7 +16,7 @@ import (
 // finding is the result of checking the devices of a node.
 type finding struct {
 	state deviceState
-	// boot is the bootOf the node at the time of the check.
+	// boot is the BootOf the node at the time of the check.
 	boot string
 	// readOn are the devices that read the machine as on.
 	readOn []power.Device

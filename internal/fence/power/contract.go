@@ -86,7 +86,7 @@ var credentialName = regexp.MustCompile(`pas+w|pass|pwd|secret|token|key|credent
 func isCredential(name string) bool { return credentialName.MatchString(canonicalName(name)) }
 
 // settingName matches the parameters that set how a device is reached, and not which machine it switches. The keys of
-// ProofsConfigMap depend on it, so a change here voids stored test results.
+// powerproof.ConfigMapName depend on it, so a change here voids stored test results.
 var settingName = regexp.MustCompile(`timeout|wait$|sleep$|_path$|^(ssl|ssh|snmp_|inet[46]_|retry)|` +
 	`^(username|delay|quiet|method|auth|cipher|lanplus|privlvl|secure|notls|sudo|use_sudo|identity_file|cmd_prompt|command_prompt|` +
 	`redfish_uri|pve_node|pve_node_auto|nodename|vmtype|serviceaccount|msi|cacert|skip_race_check)$`)

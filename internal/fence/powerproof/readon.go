@@ -22,7 +22,7 @@ func ReadOnKey(node *v1.Node, m power.Method) string {
 	return power.Digest(BootOf(node) + "\n" + m.Target())
 }
 
-// bootOf changes whenever the node may be on another machine, or have other devices.
+// BootOf changes whenever the node may be on another machine, or have other devices.
 func BootOf(node *v1.Node) string {
 	return string(node.UID) + "\n" + node.Spec.ProviderID + "\n" + node.Status.NodeInfo.BootID
 }
