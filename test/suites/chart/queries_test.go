@@ -108,6 +108,8 @@ func (d declared) check(t *testing.T, query, job string) {
 			switch label, value := matcher[1], matcher[2]; {
 			case label == "__name__":
 				exists = slices.ContainsFunc(sets.List(sets.KeySet(d.labels)), regexp.MustCompile("^"+value+"$").MatchString)
+			case label == "cluster" && value == "":
+				// This tells the series of a Prometheus with several clusters from those of one.
 			case !target.Has(label) && (!labels.Has(label) || !d.matchesLiterals(value)):
 				t.Errorf("%s has no %s", selector[1], matcher[0])
 			}

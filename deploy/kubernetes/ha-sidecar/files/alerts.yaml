@@ -11,10 +11,11 @@
 groups:
   - name: ha-sidecar.replicas
     rules:
-      # absent cannot name a cluster, so the first line finds the clusters by their recent targets.
+      # absent cannot name a cluster, so the first line finds the clusters by their recent targets. It leaves out the series
+      # from before they got the label, which would look like a cluster without a leader.
       - alert: HASidecarNoLeader
         expr: |-
-          max by (cluster) (max_over_time(up{job="$job"}[6h])) unless on (cluster) ha_sidecar_acting{job="$job"} == 1
+          max by (cluster) (max_over_time(up{job="$job", cluster!=""}[6h])) unless on (cluster) ha_sidecar_acting{job="$job"} == 1
           or on () absent(ha_sidecar_acting{job="$job"} == 1)
         for: 5m
         labels: {severity: critical}

@@ -23,12 +23,12 @@
 {{- $names = append $names $rule.alert }}
 {{- if and (eq $rule.alert "HASidecarNotEnforcing") $mayLoseEnforce }}
 {{- $enforcing := printf `ha_sidecar_failover_info{job=%q, mode="enforce"}` $job }}
-{{- $_ := set $rule "expr" (printf `max by (cluster) (max_over_time(up{job=%q}[6h])) unless on (cluster) %s or on () absent(%s)` $job $enforcing $enforcing) }}
+{{- $_ := set $rule "expr" (printf `max by (cluster) (max_over_time(up{job=%q, cluster!=""}[6h])) unless on (cluster) %s or on () absent(%s)` $job $enforcing $enforcing) }}
 {{- $_ = set $rule.labels "mode" "enforce" }}
 {{- $_ = set $rule "for" "10m" }}
 {{- $_ = set $rule.annotations "description" "The chart says enforce, but no replica enforces. The last upgrade of the driver probably lacked the post-renderer or its arguments." }}
 {{- end }}
-{{- $_ := set $rule "expr" (replace "(cluster" (printf "(%s" $clusterLabel) $rule.expr) }}
+{{- $_ := set $rule "expr" (regexReplaceAll `(\(|, )cluster\b` $rule.expr (printf "${1}%s" $clusterLabel)) }}
 {{- $_ = merge $rule.labels (dict "namespace" $.Release.Namespace "job" $job "driver" (include "ha-sidecar.driverName" $)) }}
 {{- $_ = set $rule.annotations "runbook_url" (printf "%s#%s" $page (lower $rule.alert)) }}
 {{- if not (or (get $omitted $rule.alert) (has $rule.alert $disabled)) }}{{ $rules = append $rules $rule }}{{ end }}

@@ -326,6 +326,13 @@
         ha_sidecar_acting{cluster="a", pod="a"}: 1 stale
         ha_sidecar_acting{cluster="b", pod="b"}: 1x400
       firing: {5m: [], 7m: ['HASidecarNoLeader{cluster="a"}'], 355m: ['HASidecarNoLeader{cluster="a"}'], 365m: []}
+    - name: the series get their label
+      series:
+        up{pod="a", node="n1"}: 1x10 stale
+        ha_sidecar_acting{pod="a"}: 1x10 stale
+        up{cluster="a", pod="a", node="n1"}: _x11 1x40
+        ha_sidecar_acting{cluster="a", pod="a"}: _x11 1x40
+      firing: {20m: [], 40m: []}
     - name: the pods of one cluster never answer, and the other cluster vanishes
       series:
         up{cluster="a", pod="a", node="n1"}: "0x10"
