@@ -35,7 +35,7 @@ func planNode(c *clusterView, name string) *nodePlan {
 	// The cloud has given the Node its shutdown taint, but the VM may only have hibernated, and would write again when it
 	// resumes. It counts as off only for the cloud's own disks, such as EBS, which the cloud takes from it before another
 	// node gets them. The pods that write nothing else need no fence, and get a plan of their own (halted.go).
-	if state.Halted {
+	if state.MayBeHibernated {
 		n.asIfOff = newNodePlan(c, name, state.ForPlatformDisks(), storage)
 	}
 	return n

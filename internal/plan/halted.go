@@ -27,7 +27,7 @@ func (n *nodePlan) leavesAsIfOff(c *clusterView, cause failure) bool {
 func (c *clusterView) stateForLimits(node string) nodestate.State {
 	state := c.stateOf(node)
 	needsFence := func(p *podView) bool { return isCovered(c, p) && !writesOnlyPlatformDisks(c, p) }
-	if state.Halted && !slices.ContainsFunc(c.podsOn(node), needsFence) {
+	if state.MayBeHibernated && !slices.ContainsFunc(c.podsOn(node), needsFence) {
 		return state.ForPlatformDisks()
 	}
 	return state

@@ -39,9 +39,9 @@ type view struct {
 	awaitsPeers bool
 	// veto is why no pod of the closure may be touched. It is checked only until the fence record is written.
 	veto Reason
-	// noForce is why the pods must not be force-deleted, or "". It is what move.Choose, which this package calls the rule,
+	// whyNotForce is why the pods must not be force-deleted, or "". It is what move.Choose, which this package calls the rule,
 	// answers for pods that do not stop.
-	noForce Reason
+	whyNotForce Reason
 	// acknowledgementLost is true if an attachment on which the attacher had to acknowledge the fence is gone, and the
 	// machine is not off.
 	acknowledgementLost bool
@@ -137,7 +137,7 @@ func (v view) hasEnded() bool {
 
 // isDrained reports whether only the kubelet's unmount is left. A leftover attachment is fenced instead, if it may be.
 func (v view) isDrained() bool {
-	if v.leftover && v.noForce == "" {
+	if v.leftover && v.whyNotForce == "" {
 		return false
 	}
 	return v.held && v.responds && len(v.pods) == 0
@@ -171,7 +171,7 @@ func decideEvicting(v view) decision {
 	switch {
 	case !stuck:
 		return decision{step: stepWait, wait: max(next.Sub(v.now), 0)}
-	case v.noForce != "":
+	case v.whyNotForce != "":
 		return decision{step: stepRefuse, reason: ReasonNotStopped}
 	default:
 		return decideForcing(v)
@@ -182,8 +182,8 @@ func decideEvicting(v view) decision {
 // record, and the rule allows it only if the machine is off, or the hold has kept the volumes off it.
 func decideForcing(v view) decision {
 	switch {
-	case v.noForce != "":
-		return decision{step: stepRefuse, reason: v.noForce}
+	case v.whyNotForce != "":
+		return decision{step: stepRefuse, reason: v.whyNotForce}
 	case v.unattached:
 		return decideRemoval(v)
 	case v.awaitsPeers:
@@ -201,11 +201,11 @@ func decideRecorded(v view) decision {
 		// A volume without the record could be published to the node again right after its fence. Our attacher publishes no
 		// VolumeAttachment that has the record, and the finalizer of a PinningFencer is written together with it.
 		return decision{step: stepRecord}
-	case v.noForce == ReasonTaintRemoved:
+	case v.whyNotForce == ReasonTaintRemoved:
 		// The power fence has switched the machine off, but its out-of-service taint is missing, and no storage fence can
 		// take its place. The move waits until the power fence has set the taint again.
-		return decision{step: stepRefuse, reason: v.noForce}
-	case v.noForce != "" && v.noForce != ReasonUnsafeVolume:
+		return decision{step: stepRefuse, reason: v.whyNotForce}
+	case v.whyNotForce != "" && v.whyNotForce != ReasonUnsafeVolume:
 		// The move began with a fence or with a machine that was off, and now has neither: the machine may have started, or
 		// a new leader may have other flags. Deleting the pods would allow a second writer. With ReasonUnsafeVolume the
 		// attachments still have their fences, so those are completed below.
@@ -220,15 +220,15 @@ func decideRecorded(v view) decision {
 		// A VolumeAttachment has vanished before the pods, which does not show whether the driver has detached its volume.
 		// The old pod may still write, so no pod of the move is deleted until the machine is off.
 		return decision{step: stepRefuse, reason: ReasonProofLost}
-	case v.noForce != "" && v.responds:
+	case v.whyNotForce != "" && v.responds:
 		// The machine was off when the record was written, and has started since. Its kubelet must stop the pods.
 		return decideEvicting(v)
-	case v.noForce != "" && v.awaitsPeers:
+	case v.whyNotForce != "" && v.awaitsPeers:
 		return decision{step: stepPeers, reason: ReasonPeerFence}
-	case v.noForce != "":
+	case v.whyNotForce != "":
 		// A pod can write a volume that no fence covers, such as a hostPath, and the machine does not count as off. The pod
 		// may still run, so its successor would be a second writer of that volume.
-		return decision{step: stepRefuse, reason: v.noForce}
+		return decision{step: stepRefuse, reason: v.whyNotForce}
 	default:
 		return decideRemoval(v)
 	}
@@ -271,7 +271,7 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 		now:         hac.clock.Now(),
 		responds:    l.responds(),
 		stale:       l.isBack() && op.isForFailedNode(),
-		noForce:     hac.applyRule(op, l, ifPodsDoNotStop),
+		whyNotForce: hac.applyRule(op, l, ifPodsDoNotStop),
 		awaitsPeers: hac.awaitsPeers(op, l),
 		unattached:  !op.hasAttachments(),
 		attachments: len(op.vas),

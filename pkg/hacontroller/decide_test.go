@@ -22,7 +22,7 @@ func deadlineIn(d time.Duration) func(*view) { return func(v *view) { v.pods[0].
 func retryIn(d time.Duration) func(*view)    { return func(v *view) { v.pods[0].next = t0.Add(d) } }
 func failed(v *view)                         { v.responds = false }
 func terminating(v *view)                    { v.pods[0].terminating = true }
-func noFence(v *view)                        { v.noForce = ReasonNoFence }
+func noFence(v *view)                        { v.whyNotForce = ReasonNoFence }
 func noPods(v *view)                         { v.pods = nil }
 func written(n int) func(*view)              { return func(v *view) { v.recorded = n } }
 func acked(n int) func(*view)                { return func(v *view) { v.recorded, v.fenced = 2, n } }
@@ -30,7 +30,7 @@ func acked(n int) func(*view)                { return func(v *view) { v.recorded
 func TestDecide(t *testing.T) {
 	unheld := func(v *view) { v.held = false }
 	denied := func(v *view) { v.pods[0].deadline, v.pods[0].denied = t0, true }
-	unsafe := func(v *view) { v.noForce = ReasonUnsafeVolume }
+	unsafe := func(v *view) { v.whyNotForce = ReasonUnsafeVolume }
 	unattached := func(v *view) { v.unattached, v.attachments = true, 0 }
 	stuckToo := func(v *view) { v.pods = append(v.pods, podView{eviction: eviction{deadline: t0}, terminating: true}) }
 	for name, tc := range map[string]struct {
@@ -114,8 +114,8 @@ func drawView(t *rapid.T) view {
 		now: t0, responds: rapid.Bool().Draw(t, "responds"), held: rapid.Bool().Draw(t, "held"),
 		stale: rapid.Bool().Draw(t, "stale"), nextFence: ago("nextFence"),
 		missing: rapid.Bool().Draw(t, "missing"), attachments: rapid.IntRange(0, 3).Draw(t, "attachments"),
-		noForce: rapid.SampledFrom([]Reason{"", "", ReasonNoFence, ReasonUnsafeVolume}).Draw(t, "noForce"),
-		veto:    rapid.SampledFrom([]Reason{"", "", ReasonDaemonSet}).Draw(t, "veto"),
+		whyNotForce: rapid.SampledFrom([]Reason{"", "", ReasonNoFence, ReasonUnsafeVolume}).Draw(t, "whyNotForce"),
+		veto:        rapid.SampledFrom([]Reason{"", "", ReasonDaemonSet}).Draw(t, "veto"),
 	}
 	v.unattached = v.attachments == 0 && rapid.Bool().Draw(t, "unattached")
 	v.recorded = rapid.IntRange(0, v.attachments).Draw(t, "recorded")
@@ -137,7 +137,7 @@ func TestDecideInvariants(t *testing.T) {
 		violated := func(why string) { t.Fatalf("%+v decided for %+v: %s", d, v, why) }
 		switch d.step {
 		case stepPods:
-			if v.recorded == 0 && !v.unattached || v.fenced < v.attachments || !v.held || v.noForce != "" {
+			if v.recorded == 0 && !v.unattached || v.fenced < v.attachments || !v.held || v.whyNotForce != "" {
 				violated("a pod is deleted without record, fence and hold, or against the rule")
 			}
 		case stepAttachments:
@@ -152,7 +152,7 @@ func TestDecideInvariants(t *testing.T) {
 			if v.recorded > 0 {
 				break
 			}
-			if v.noForce != "" || !v.held || v.veto != "" || v.missing || v.stale || v.unattached {
+			if v.whyNotForce != "" || !v.held || v.veto != "" || v.missing || v.stale || v.unattached {
 				violated("a record that could not be followed")
 			}
 			for _, p := range v.pods {
@@ -218,7 +218,7 @@ func forEachView(f func(view)) {
 								v.veto = ReasonDaemonSet
 							}
 							if is(5) {
-								v.noForce = ReasonUnsafeVolume
+								v.whyNotForce = ReasonUnsafeVolume
 							}
 							f(v)
 						}

@@ -75,7 +75,7 @@ func (hac *HAController) hasNothingLeftToFence(l *live, op *operation, va *stora
 	}
 
 	// The new boot may have mounted the volume for the old pod, and then reports that.
-	if hac.isWantedOnDirtyNode(l, op, va) || hac.isInUse(l, va) {
+	if hac.isUsedOnNodeWithOldMounts(l, op, va) || hac.isInUse(l, va) {
 		return false
 	}
 
@@ -157,7 +157,7 @@ func (hac *HAController) unpin(ctx context.Context, l *live, op *operation, va *
 
 		// Nothing denies a new VolumeAttachment, and a pod on the node still uses the volume. kube-controller-manager would
 		// attach it there again as soon as this one is gone, so the finalizer stays.
-		if hac.isWantedOnDirtyNode(l, op, va) {
+		if hac.isUsedOnNodeWithOldMounts(l, op, va) {
 			hac.refuse(ctx, va, move.Finding{Reason: ReasonNotKeptOff}, RefusedEventReason)
 			return hac.interval, nil
 		}
@@ -170,8 +170,8 @@ func (hac *HAController) unpin(ctx context.Context, l *live, op *operation, va *
 	return 0, nil
 }
 
-// isWantedOnDirtyNode reports whether a pod still uses the volume on a node whose old mounts may exist.
-func (hac *HAController) isWantedOnDirtyNode(l *live, op *operation, va *storagev1.VolumeAttachment) bool {
+// isUsedOnNodeWithOldMounts reports whether a pod still uses the volume on a node whose old mounts may exist.
+func (hac *HAController) isUsedOnNodeWithOldMounts(l *live, op *operation, va *storagev1.VolumeAttachment) bool {
 	if hac.whyOff(op, l) != "" {
 		return false
 	}

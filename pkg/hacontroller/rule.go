@@ -128,7 +128,7 @@ func (hac *HAController) whyOff(op *operation, l *live) string {
 
 	// A halted VM may resume. Its platform takes its own disks from it before another node gets them, but it could write any
 	// other volume again. The plan has checked this from caches, and here it is checked for the live pods.
-	if state.Halted && hac.hasOnlyPlatformDisks(op, l) {
+	if state.MayBeHibernated && hac.hasOnlyPlatformDisks(op, l) {
 		state = state.ForPlatformDisks()
 	}
 	return state.Off

@@ -85,8 +85,8 @@ type test struct {
 	rehearsed *volume.NetworkFence
 	// guessesAddresses is true if the storage may see the node at addresses that the network fence leaves out.
 	guessesAddresses bool
-	// hasPassed is true once the pass of a round is stored.
-	hasPassed bool
+	// isPassStored is true once the pass of a round is stored.
+	isPassStored bool
 }
 
 // NewCommand returns fence, with its subcommand test. The errors of test are for statuscmd.Exit.

@@ -29,7 +29,7 @@ func (t *test) conclude(ctx context.Context, stopped error) (int, error) {
 	// After a pass, declare may annotate the StorageClass with the fence. If the result was not stored, the class would
 	// declare a fence that ha-sidecar does not know to have passed.
 	if err == nil && outcome == classfence.Passed {
-		t.hasPassed = true
+		t.isPassStored = true
 	}
 	err = errors.Join(err, t.cleanUp(ctx))
 

@@ -16,7 +16,7 @@ import (
 // declare annotates a class whose fence has just passed, unless that is its user's decision.
 func (r *run) declare(ctx context.Context, t *test) error {
 	// Beside a driver, a flag declares the fence.
-	if !t.hasPassed || t.declared == t.kind || t.installed.Lease != coverage.ClusterLease {
+	if !t.isPassStored || t.declared == t.kind || t.installed.Lease != coverage.ClusterLease {
 		return nil
 	}
 

@@ -198,7 +198,7 @@ func (r *run) testOnOneNode(ctx context.Context, tests []*test) (code int, _ err
 		err = r.drainer().While(ctx, node.Name, func() error { return playAll(true) })
 	}
 
-	if slices.ContainsFunc(tests, func(t *test) bool { return t.hasPassed }) {
+	if slices.ContainsFunc(tests, func(t *test) bool { return t.isPassStored }) {
 		r.printLimits()
 	}
 	return code, errors.Join(refusal, denial, err)

@@ -34,14 +34,14 @@ func TestPassDeclaresOnlyTheFenceOfAListedDriver(t *testing.T) {
 		"a listed driver":    {func(*world) {}, "detach", false},
 		"an unlisted driver": {func(w *world) { w.class.Provisioner = "csi.example.com" }, "", true},
 		"another fence":      {func(w *world) { w.kind = classfence.Network }, "", true},
-		"no pass":            {func(w *world) { w.hasPassed = false }, "", false},
+		"no pass":            {func(w *world) { w.isPassStored = false }, "", false},
 		"a sidecar":          {func(w *world) { w.installed.Lease = "ha-sidecar-csi-hpe-com" }, "", false},
 		"ruled out":          {func(w *world) { w.class.Annotations = map[string]string{classfence.Annotation: "none"} }, "none", false},
 		"ruled out by value": {func(w *world) { w.installed.Container.Args = []string{"--class-fences=fast=none"} }, "", false},
 	} {
 		inWorld(t, func(t *testing.T, w *world) {
 			w.class.Provisioner, w.installed.Lease = "csi.hpe.com", coverage.ClusterLease
-			w.declared, w.hasPassed = classfence.None, true
+			w.declared, w.isPassStored = classfence.None, true
 			c.change(w)
 			w.api.Add(w.class)
 			w.class = fakeapi.Get[storagev1.StorageClass](w.api, "", "fast")
@@ -66,8 +66,8 @@ func TestOnlyAStoredPassCounts(t *testing.T) {
 		inWorld(t, func(t *testing.T, w *world) {
 			wantError(t, w.createRecord(t.Context(), namespace), "")
 			w.seen = c.seen
-			if _, err := w.conclude(t.Context(), nil); err != nil || w.hasPassed != c.want {
-				t.Errorf("%s: the class has passed: %v; the error is %v", name, w.hasPassed, err)
+			if _, err := w.conclude(t.Context(), nil); err != nil || w.isPassStored != c.want {
+				t.Errorf("%s: the class has passed: %v; the error is %v", name, w.isPassStored, err)
 			}
 		})
 	}

@@ -19,7 +19,7 @@ func (h *host) check(ctx context.Context, handle volume.Handle, targets []target
 			// If the driver mounts the volume again, a container keeps this broken mount, and an unprivileged monitor cannot
 			// probe it there. checkReplaced then goes by this mark. A stall may end by itself, so it leaves none.
 			if t.mount != nil && !isStall(condition) {
-				h.known.markFailed(t.mount)
+				h.known.noteBrokenMount(t.mount)
 			}
 			return condition
 		}

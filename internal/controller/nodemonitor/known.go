@@ -177,7 +177,7 @@ func (k *knownFilesystems) contains(match func(*knownFilesystem) bool) bool {
 	return false
 }
 
-func (k *knownFilesystems) markFailed(m *mountinfo.Info) {
+func (k *knownFilesystems) noteBrokenMount(m *mountinfo.Info) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if f := k.all[filesystemOf(m)]; f != nil {

@@ -239,8 +239,8 @@ func (c *Controller) observe(node nodestate.NodeWithLease, p *progress) view {
 	reportsAfterOff := tainted && reported
 	// A node that responded during its "off" has no taint, and is caught here. Renewals alone may be those of a new boot
 	// whose registration is slow, so this needs a report too. It needs offSince because a kubelet can forge the record.
-	renewsAfterOff := keepsRenewing && !p.offSince.IsZero() && reported
-	v.survived = reportsAfterOff || renewsAfterOff
+	survivedUntainted := keepsRenewing && !p.offSince.IsZero() && reported
+	v.survived = reportsAfterOff || survivedUntainted
 
 	if keepsRenewing && p.offSince.IsZero() {
 		// Only the annotation shows that the machine was off, and a compromised kubelet can forge that. It must not be able to

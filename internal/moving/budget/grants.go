@@ -64,8 +64,8 @@ func (b *Budget) ungranted(r Request) []*v1.Pod {
 	return slices.DeleteFunc(slices.Clone(r.Pods), func(pod *v1.Pod) bool { return b.ledger.hasGrant(pod.UID) })
 }
 
-// Renew keeps the grants of a closure that still fails. It counts as moving again only after Begin.
-func (b *Budget) Renew(r Request) {
+// KeepGrant keeps the grants of a closure that still fails. It counts as moving again only after Begin.
+func (b *Budget) KeepGrant(r Request) {
 	for _, uid := range r.uids() {
 		if g, ok := b.ledger.Grants[uid]; ok && !b.begun.Has(uid) {
 			g.Seen = b.seen.Now

@@ -130,9 +130,9 @@ func (h Hold) Fenced() []volume.HeldVolume {
 	return slices.DeleteFunc(slices.Clone(h.Record.Volumes), func(v volume.HeldVolume) bool { return !v.Fenced })
 }
 
-// CanYield reports whether the hold may be released early for a pod that has no other node. That is so if it is known to
+// CanReleaseEarly reports whether the hold may be released early for a pod that has no other node. That is so if it is known to
 // be for no fenced volume.
-func (h Hold) CanYield() bool { return len(h.listed) > 0 && len(h.fenced) == 0 }
+func (h Hold) CanReleaseEarly() bool { return len(h.listed) > 0 && len(h.fenced) == 0 }
 
 // FencedThisBoot returns the PersistentVolumes that are held as fenced within the node's current boot. After a reboot
 // the node may have mounted them again before the fence was acknowledged. The set is read-only.

@@ -58,7 +58,7 @@ func TestOf(t *testing.T) {
 		"rebooted":        {aNode(true, tainted, recorded(fencedRecord), boot("boot-2")), answers{lists: true, covers: true, blocks: true}},
 	} {
 		h, pvs := Of(tc.node, driver), []string{"a"}
-		if got := (answers{h.Lists("a"), h.Covers(pvs), h.CoversAsFenced(pvs), BlocksPublish(tc.node, driver), h.CanYield()}); got != tc.want {
+		if got := (answers{h.Lists("a"), h.Covers(pvs), h.CoversAsFenced(pvs), BlocksPublish(tc.node, driver), h.CanReleaseEarly()}); got != tc.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, tc.want)
 		}
 	}

@@ -34,9 +34,9 @@ func (t Trust) acceptsShutdown(node *v1.Node) bool {
 // ForPlatformDisks returns the state that counts for a pod which writes only disks of the node's own platform. The
 // platform takes those away from a halted machine before another one gets them, so it does not matter if that resumes.
 func (s State) ForPlatformDisks() State {
-	if s.Halted {
+	if s.MayBeHibernated {
 		s.Off = "by its taint " + taintShutdown + ", as far as the platform's own disks go"
-		s.Halted = false
+		s.MayBeHibernated = false
 	}
 	return s
 }

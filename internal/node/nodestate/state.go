@@ -44,8 +44,8 @@ type State struct {
 	Off string
 	// OffTaint is the key of a taint that declares the machine off, whether it is trusted or not.
 	OffTaint string
-	// Halted is true if the platform's taint shows that the machine does not run now, and it may only have hibernated.
-	Halted bool
+	// MayBeHibernated is true if the platform's taint shows that the machine does not run now, and it may only have hibernated.
+	MayBeHibernated bool
 	// ReadsOff is true if a tested power device reads the machine as off. The limits then do not apply to the node, but
 	// the fence must still verify that it is off.
 	ReadsOff bool
@@ -102,7 +102,7 @@ func Of(node *v1.Node, signs Signs, trust Trust) State {
 	}
 
 	s.Off = s.whyOff(node, trust)
-	s.Halted = s.Off == "" && s.OffTaint == taintShutdown && trust.isAuto()
+	s.MayBeHibernated = s.Off == "" && s.OffTaint == taintShutdown && trust.isAuto()
 	return s
 }
 
