@@ -4,7 +4,9 @@
 // A test calls play with a setup and a scenario. The scenario changes the world inside world.do, and lets time pass
 // with world.run or world.await. The world takes one step a second. A test that fails prints all that happened.
 //
-// The model is in these files, each with the suffix _test.go. The other files have scenarios.
+// The name of a file shows its part. Those without one of the three prefixes below have scenarios.
+//
+// The files sim_NAME_test.go simulate the cluster:
 //
 //	world         the setup, the clock and the lock
 //	objects       the Nodes and pods
@@ -46,26 +48,17 @@
 //	contract      what the model knows of the product
 //	expect        what scenarios wait for and compare
 //	script        histories that can be played again, and their outcomes
-//	invariants    W9, and one writer for each volume; checked in every test
-//	harm          W10; checked in every test
-//	oldboot       W13; checked in every test
+//
+// The files history_NAME_test.go draw and play the random histories:
+//
 //	alone         W14; each history with ha-sidecar and without
 //	incidents     the troubles of the storage and the fragile pods in those histories
 //	neighbours    the pods that share a failing node, in those histories and in the ordinary days
-//	forfeits      the judge of the pods whose deletion is a loss, for both
-//	uptime        the comparison of both runs
-//	exemptions    the documented costs that this comparison allows
-//	rules         the critical alerts of the chart, read from its file
-//	pager         those alerts, as a user gets them
-//	deadlines     the judge of that pager, for the histories of alone and nights
-//	obstacles     the facts of a world that choose the time of a page
 //	ordinary      W15; days without a real failure
 //	hiccups       the events of those days that befall nodes
 //	upkeep        those that befall the storage and its driver
 //	coldstart     those that follow a power cut
-//	costs         the judge of those days, with the documented costs
 //	aftermath     a second failure, whatever became of the first node
-//	truth         W11 and W12; checked in untidy histories
 //	obedience     a user who takes each remedy literally
 //	nights        histories with one event, which no user attends to until the pager fires
 //	nightevents   those events
@@ -74,7 +67,22 @@
 //	pasting       the first of those users
 //	careless      histories of a user who has set enforce and a fence, and nothing else
 //	omissions     those users
-//	losses        acknowledged writes, local disks and shared disks; checked in those histories
+//
+// The files judge_NAME_test.go decide whether what happened was allowed:
+//
+//	invariants    W9, and one writer for each volume; checked in every test
+//	harm          W10; checked in every test
+//	oldboot       W13; checked in every test
+//	forfeits      the judge of the pods whose deletion is a loss, for the paired histories and the ordinary days
+//	uptime        the comparison of both runs of a paired history
+//	exemptions    the documented costs that this comparison allows
+//	rules         the critical alerts of the chart, read from its file
+//	pager         those alerts, as a user gets them
+//	deadlines     the judge of that pager, for the histories of alone and nights
+//	obstacles     the facts of a world that choose the time of a page
+//	costs         the judge of the ordinary days, with the documented costs
+//	truth         W11 and W12; checked in untidy histories
+//	losses        acknowledged writes, local disks and shared disks; checked in the careless histories
 //
 // TestRandomFaults plays random histories. TestVariants plays shorter ones several times, each time with one thing
 // added, and compares the outcomes. TestUntidyHistories also breaks what a fence needs, and judges the answers of

@@ -7,7 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// These tests check the faults of runtime_test.go, and Kubernetes' second writer. No ha-sidecar runs in them.
+// These tests check the faults of sim_runtime_test.go, and Kubernetes' second writer. No ha-sidecar runs in them.
 
 func TestReadyNodeStartsNoPodUntilItIsCured(t *testing.T) {
 	for name, fault := range map[string]func(*machine){"cgroups": failCgroups, "sandboxes": failSandboxes, "a stall": stallKubelet} {

@@ -85,7 +85,7 @@ type setup struct {
 	nodeMonitor bool
 	// nfs needs nodeMonitor, because no kubelet reports the health of such a volume.
 	nfs nfsUse
-	// fullLifecycle adds what is in lifecycle_test.go to Kubernetes.
+	// fullLifecycle adds what is in sim_lifecycle_test.go to Kubernetes.
 	fullLifecycle bool
 	// sidecar runs an ha-sidecar beside blockDriver, and storageFence is its --fence.
 	sidecar      bool

@@ -13,7 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// This file has the pager, and what scenarios expect of it. Its judge for random histories is in deadlines_test.go.
+// This file has the pager, and what scenarios expect of it. Its judge for random histories is in judge_deadlines_test.go.
 
 const (
 	scrapeEvery = 15 * time.Second

@@ -14,7 +14,7 @@ import (
 )
 
 // This file has W15: on a day without a real failure, ha-sidecar deletes no pod, fences no volume, switches no machine
-// off and leaves no hold behind. The only exceptions are the documented ones of costs_test.go.
+// off and leaves no hold behind. The only exceptions are the documented ones of judge_costs_test.go.
 
 const (
 	// timersEndWithin outlasts the release timeout, the longest timer at whose end ha-sidecar could still act.

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// This file has the ordinary events that befall nodes. Those of tools are in tools_test.go.
+// This file has the ordinary events that befall nodes. Those of tools are in sim_tools_test.go.
 
 var nodeEvents = map[string]func(eventDraw) ordinaryEvent{
 	"reboots by kured":             drawRoll((*day).rebootByKured),
