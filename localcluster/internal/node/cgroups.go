@@ -42,10 +42,15 @@ func createCgroups(name string) (made cgroups, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("finding the cgroup hierarchies: %w", err)
 	}
+
 	for _, parent := range parentCgroups(string(own), mounts) {
-		child := cgroup{Controllers: parent.Controllers, Dir: filepath.Join(parent.Dir, name)}
-		if err := os.Mkdir(child.Dir, 0o755); err != nil {
-			return made, fmt.Errorf("making the node's cgroup: %w; real nodes need root and a writable %s", err, cgroupRoot)
+		if parent.unified() {
+			return createUnified(name)
+		}
+
+		child := parent.child(name)
+		if err := child.create(); err != nil {
+			return made, err
 		}
 		made = append(made, child)
 		if err := child.prepare(); err != nil {
@@ -77,23 +82,25 @@ func parentCgroups(own string, mounts []*mountinfo.Info) (parents cgroups) {
 	return parents
 }
 
-// prepare makes a new cgroup fit for a kubelet.
+// create makes the cgroup's directory.
+func (c cgroup) create() error {
+	if err := os.Mkdir(c.Dir, 0o755); err != nil {
+		return fmt.Errorf("making a cgroup: %w; real nodes need root and a writable %s", err, cgroupRoot)
+	}
+	return nil
+}
+
+// prepare makes a new cgroup of v1 fit for a kubelet.
 func (c cgroup) prepare() error {
-	switch {
-	case c.unified():
-		available, err := os.ReadFile(filepath.Join(c.Dir, "cgroup.controllers"))
-		for _, needed := range []string{"cpu", "cpuset", "memory", "pids"} {
-			if !slices.Contains(strings.Fields(string(available)), needed) {
-				return errors.Join(err, fmt.Errorf("a kubelet needs the cgroup controller %s: run echo +%[1]s > %s/cgroup.subtree_control", needed, cgroupRoot))
-			}
-		}
-	case c.has("cpuset"):
-		// A new cpuset is empty, and accepts no process.
-		for _, file := range []string{"cpuset.cpus", "cpuset.mems"} {
-			value, err := os.ReadFile(filepath.Join(c.Dir, "..", file))
-			if err := errors.Join(err, c.write(file, string(value))); err != nil {
-				return err
-			}
+	if !c.has("cpuset") {
+		return nil
+	}
+
+	// A new cpuset is empty, and accepts no process.
+	for _, file := range []string{"cpuset.cpus", "cpuset.mems"} {
+		value, err := os.ReadFile(filepath.Join(c.Dir, "..", file))
+		if err := errors.Join(err, c.write(file, string(value))); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -149,6 +156,10 @@ func (all cgroups) remove() error {
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("removing the node's cgroups: %w", err)
 	}
+
+	if slices.ContainsFunc(all, cgroup.unified) {
+		return withRootLocked(restoreRoot)
+	}
 	return nil
 }
 
@@ -163,7 +174,7 @@ func (all cgroups) mount(root rootFilesystem) error {
 		return errors.Join(
 			os.Mkdir(filepath.Join(top.Dir, "init"), 0o755),
 			top.write("init/cgroup.procs", "1"),
-			top.write("cgroup.subtree_control", "+cpu +cpuset +memory +pids"),
+			top.enableControllers(),
 		)
 	}
 	errs := []error{root.mount("tmpfs", cgroupRoot, 0, "mode=755")}
