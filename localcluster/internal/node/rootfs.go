@@ -17,7 +17,9 @@ type rootFilesystem string
 // mounted, so the node keeps no foreign filesystem busy.
 func enterRootFilesystem(p bootParameters) error {
 	root := rootFilesystem(p.path("root"))
-	for _, step := range []func(bootParameters) error{root.create, root.addKernel, root.hideFirmware, root.addSysctls, root.addFiles, root.addControlPlane, root.pivot} {
+	for _, step := range []func(bootParameters) error{
+		root.create, root.addDevices, root.addKernel, root.hideFirmware, root.addSysctls, root.addFiles, root.addControlPlane, root.pivot,
+	} {
 		if err := step(p); err != nil {
 			return fmt.Errorf("building the node's filesystem: %w", err)
 		}
@@ -66,8 +68,6 @@ func (r rootFilesystem) linkSbin() error {
 
 func (r rootFilesystem) addKernel(p bootParameters) error {
 	return errors.Join(
-		// New loop devices appear only in the machine's /dev. Its devices work on a read-only mount too.
-		r.bind("/dev", "/dev", readOnly),
 		r.mount("devpts", "/dev/pts", 0, "newinstance,ptmxmode=666"),
 		r.mount("tmpfs", "/dev/shm", 0, ""),
 		r.mount("proc", "/proc", 0, ""),

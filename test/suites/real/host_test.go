@@ -19,6 +19,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/sys/mountinfo"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/process"
@@ -95,6 +97,29 @@ func noRouteOut(c cluster) {
 			}
 		}
 	}
+}
+
+// The kubelet creates /dev/termination-log in such a container, and so in the node's /dev.
+func containerMountsDev(c cluster) {
+	const name = "devices"
+	check := container(name, "test -c /dev/null && test -b /dev/loop200 && test -f /dev/termination-log")
+	check.VolumeMounts = []v1.VolumeMount{{Name: "dev", MountPath: "/dev"}}
+	_, err := c.Client.CoreV1().Pods(rig.Namespace).Create(c.ctx, &v1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: v1.PodSpec{
+		NodeName: home, RestartPolicy: v1.RestartPolicyNever, Containers: []v1.Container{check},
+		Volumes: []v1.Volume{{Name: "dev", VolumeSource: v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/dev"}}}},
+	}}, metav1.CreateOptions{})
+	c.must(err)
+
+	var pod *v1.Pod
+	c.await("the pod has ended", func() bool {
+		pod = c.Pod(rig.Namespace, name)
+		return pod != nil && slices.Contains([]v1.PodPhase{v1.PodSucceeded, v1.PodFailed}, pod.Status.Phase)
+	})
+	if pod.Status.Phase == v1.PodFailed {
+		c.t.Errorf("the container has failed: %v", pod.Status.ContainerStatuses)
+	}
+
+	c.must(c.Client.CoreV1().Pods(rig.Namespace).Delete(c.ctx, name, metav1.DeleteOptions{}))
 }
 
 func wantSettingsUnchanged(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 func TestFailingVolumes(t *testing.T) {
 	c := startCluster(t, rig.Config{Values: []string{"nodeMonitor.writeProbe=true"}})
 	c.run("nodes and pods have no route out", noRouteOut)
+	c.run("a container that mounts /dev starts, and finds later loop devices", containerMountsDev)
 	c.run("the kubelet keeps volumes where the monitor looks", kubeletDirectories)
 	c.run("evicted pods are unmounted before their volumes are detached", unmountOrder)
 	c.run("pods that return to the broken path are moved by their events", returnToBrokenPath)
