@@ -10,7 +10,7 @@ loader=("$libraries/ld-linux-x86-64.so.2" --library-path "$libraries")
 for modules in "$root"/lib/modules/*; do
   # The guest has none of this hardware. The other modules are decompressed here, which is much faster than in the guest.
   rm -rf "$modules"/kernel/{sound,drivers/{gpu,iio,media,staging,usb}}
-  find "$modules/kernel/drivers/net" -type f ! -name 'virtio_net.*' ! -name 'net_failover.*' -delete
+  find "$modules/kernel/drivers/net" -type f ! -name 'virtio_net.*' ! -name 'net_failover.*' ! -name 'veth.*' -delete
   find "$modules" -name '*.ko.xz' -exec "${loader[@]}" "$root/usr/bin/xz" --decompress {} +
   "${loader[@]}" --argv0 depmod "$root/bin/kmod" --basedir "$root" "${modules##*/}"
 done

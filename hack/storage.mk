@@ -28,6 +28,13 @@ $(BIN)/cephnodeinit: $(GOSRC)
 $(BIN)/saninit: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -o $@ ./test/kit/san/saninit
 
+# The system of the guests that run a real node.
+$(BIN)/debian-systemd:
+	@./hack/debian.sh $@ systemd dash coreutils findutils util-linux mount iproute2
+
+$(BIN)/nodehostinit: $(GOSRC)
+	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -o $@ ./test/kit/nodehost/nodehostinit
+
 $(BIN)/released/%/kubectl-ha_sidecar: hack/released.sh
 	@GO=$(GO) ./hack/released.sh $*
 	@cd $(@D)/source && CGO_ENABLED=0 GO=$(GO) $(CURDIR)/hack/build.sh "the plugin of $*" -o ../$(@F) ./cmd/$(@F)

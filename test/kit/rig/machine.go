@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/bmc"
-	"github.com/ha-sidecar/ha-sidecar/test/kit/process"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/results"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/usage"
 )
@@ -48,7 +47,7 @@ type Machine struct {
 	// mu is held while the power is switched.
 	mu sync.Mutex
 	// node and array are nil while the machine is off.
-	node, array *process.Process
+	node, array part
 	lastOff     time.Time
 	// hangs is true from Freeze until Thaw or the next boot.
 	hangs atomic.Bool
@@ -92,7 +91,7 @@ func (m *Machine) SwitchOn(ctx context.Context) error {
 	return err
 }
 
-func (m *Machine) switchOn(ctx context.Context) (_ *process.Process, err error) {
+func (m *Machine) switchOn(ctx context.Context) (_ part, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.IsOn() {
@@ -107,13 +106,26 @@ func (m *Machine) switchOn(ctx context.Context) (_ *process.Process, err error) 
 	if err != nil {
 		return nil, err
 	}
-	m.array, err = r.start(ctx, m.Name+"-array", "simdriver", "Serving", "array", "--state-dir="+r.StateDir(), "--node-id="+m.Name, "--mount="+mount)
+	m.array, err = r.startPart(ctx, m.Name+"-array", "simdriver", "Serving", "array", "--state-dir="+r.StateDir(), "--node-id="+m.Name, "--mount="+mount)
 	if err != nil {
 		return nil, err
 	}
-	m.node, err = r.start(ctx, m.Name, "localcluster", "", args...)
+	m.node, err = m.startNode(ctx, args)
 	m.on.Store(err == nil)
 	return m.node, err
+}
+
+// startNode runs "localcluster node boot" with the flags.
+func (m *Machine) startNode(ctx context.Context, flags []string) (part, error) {
+	host := m.rig.cfg.Hosts[m.Name]
+	if host == nil {
+		return m.rig.startPart(ctx, m.Name, "localcluster", "", m.args("boot", flags...)...)
+	}
+
+	if err := host.Boot(ctx, m.rig.Cluster.Dir(), m.Name, flags); err != nil {
+		return nil, err
+	}
+	return host, nil
 }
 
 // IsOn reports whether the machine has power, even if it is frozen.
@@ -140,7 +152,7 @@ func (m *Machine) bootArgs(array string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	args := m.args("boot", "--root="+root, "--feature-gates="+r.cfg.FeatureGates, "--share="+r.StateDir()+":"+nodeStateDir, "--share="+array+":"+nodeArrayDir)
+	args := []string{"--root=" + root, "--feature-gates=" + r.cfg.FeatureGates, "--share=" + r.StateDir() + ":" + nodeStateDir, "--share=" + array + ":" + nodeArrayDir}
 	needed := slices.Concat(images, r.cfg.Images)
 	if r.cfg.ClusterMode {
 		args = append(args, "--share="+r.stateDirOf(SecondDriver)+":"+nodeSecondDir)
@@ -190,12 +202,12 @@ func (m *Machine) SwitchOff(ctx context.Context) error { return m.PowerOff(ctx) 
 // mu must be held.
 func (m *Machine) cutPower() error {
 	var errs []error
-	for _, p := range []*process.Process{m.array, m.node} {
+	for _, p := range []part{m.array, m.node} {
 		if p == nil {
 			continue
 		}
-		if errs = append(errs, p.Stop(readyTimeout)); p.ExitCode() != 0 {
-			errs = append(errs, fmt.Errorf("powering %s off: %s", m.Name, p.Tail()))
+		if err := p.PowerOff(); err != nil {
+			errs = append(errs, fmt.Errorf("powering %s off: %w", m.Name, err))
 		}
 	}
 	m.array, m.node, m.lastOff = nil, nil, time.Now()
@@ -266,19 +278,27 @@ func (m *Machine) KubeletCPU(ctx context.Context) (float64, error) {
 }
 
 // Command returns a command that runs on the machine, with the programs of bin/debian. It also works during
-// a partition or a freeze, and ends with the machine.
+// a partition or a freeze, and ends with the machine. A machine on a Host has only Run.
 func (m *Machine) Command(ctx context.Context, command ...string) *exec.Cmd {
 	return m.rig.Cluster.Command(ctx, m.args("exec", append([]string{"--"}, command...)...)...)
 }
 
 // Run runs a command on the machine and returns its output.
 func (m *Machine) Run(ctx context.Context, command ...string) (string, error) {
-	return output(m.Command(ctx, command...))
+	return m.control(ctx, "exec", append([]string{"--"}, command...)...)
 }
 
 func (m *Machine) do(ctx context.Context, action string) error {
-	_, err := output(m.rig.Cluster.Command(ctx, m.args(action)...))
+	_, err := m.control(ctx, action)
 	return err
+}
+
+// control runs an action of "localcluster node" where the machine is, and returns its output.
+func (m *Machine) control(ctx context.Context, action string, more ...string) (string, error) {
+	if host := m.rig.cfg.Hosts[m.Name]; host != nil {
+		return host.Control(ctx, action, m.Name, more...)
+	}
+	return output(m.rig.Cluster.Command(ctx, m.args(action, more...)...))
 }
 
 func (m *Machine) args(action string, more ...string) []string {

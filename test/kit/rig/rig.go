@@ -112,6 +112,8 @@ type Config struct {
 	Images []string
 	// Shares are further files or directories of this machine that the real nodes see, as HERE:THERE.
 	Shares []string
+	// Hosts, with Real, has the virtual machines in which some of the nodes run, by the node's name.
+	Hosts map[string]Host
 	// Release is the version to install; the zero value is Current. See Upgrade.
 	Release Release
 	// Values are set on the chart, as for helm --set: "failover.mode=enforce".

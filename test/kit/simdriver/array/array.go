@@ -30,6 +30,8 @@ import (
 const (
 	subtype = "simarray"
 	fsType  = "fuse." + subtype
+	// guestFSType is the type of the array in a virtual machine. QEMU passes it on under the same source.
+	guestFSType = "9p"
 )
 
 // Serve mounts a node's volumes at path. The end of ctx is the node's power cut: nothing more is written,

@@ -25,7 +25,7 @@ func Connect(path string) (*Connection, error) {
 	if err != nil {
 		return nil, err
 	}
-	if top.FSType != fsType {
+	if top.FSType != fsType && top.FSType != guestFSType {
 		return nil, fmt.Errorf("no array is mounted at %s: run simdriver array first, and bind its --mount there", path)
 	}
 	return &Connection{path: path, id: top.Source}, nil
