@@ -26,7 +26,7 @@ MOTO := 5.1.22
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
 CHECKED := demo recording test unit compat images \
-	$(addprefix suite-,smoke before-merge integration e2e lifecycle faults outage failures real chaos conformance versions ceph ceph-kernel iscsi kernel) \
+	$(addprefix suite-,smoke before-merge integration e2e lifecycle faults outage failures real cgroup-v2 chaos conformance versions ceph ceph-kernel iscsi kernel) \
 	$(addprefix bench-,three-machines power cnpg failover rack ordinary monitor)
 GOALS := $(patsubst suite,suite-$(NAME),$(patsubst bench,bench-$(NAME),$(MAKECMDGOALS)))
 CHECKED_GOAL := $(firstword $(filter $(CHECKED),$(GOALS)))

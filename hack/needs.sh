@@ -57,7 +57,7 @@ if [[ "$target" =~ ^(suite-before-merge|suite-e2e)$ ]]; then
   command -v promtool >/dev/null || command -v apt-get >/dev/null || lacks+=("promtool on the PATH: install Prometheus")
   command -v prometheus >/dev/null || command -v apt-get >/dev/null || lacks+=("prometheus on the PATH: install Prometheus")
 fi
-if [[ "$target" =~ ^(suite-ceph|suite-real|suite-chaos|bench-power|bench-three-machines|bench-cnpg|suite-conformance|suite-versions|images)$ || "${2:-}" =~ ^(pulled-cord|real)$ ]]; then
+if [[ "$target" =~ ^(suite-ceph|suite-real|suite-cgroup-v2|suite-chaos|bench-power|bench-three-machines|bench-cnpg|suite-conformance|suite-versions|images)$ || "${2:-}" =~ ^(pulled-cord|real)$ ]]; then
   [ -e /dev/loop-control ] || lacks+=("loop devices: run modprobe loop, or start the container with --privileged")
   type apt-get dpkg-deb >/dev/null 2>&1 || lacks+=("Debian or Ubuntu, whose packages the nodes are made of")
   command -v nsenter >/dev/null || lacks+=("nsenter: install util-linux")
@@ -66,11 +66,11 @@ fi
 if [[ $target = suite-ceph ]]; then
   grep -qsx VERSION_CODENAME=bookworm /etc/os-release || lacks+=("Debian 12, whose Ceph it runs: use a privileged container of golang:1.27-bookworm")
 fi
-if [[ $target = suite-ceph-kernel ]]; then
+if [[ "$target" =~ ^(suite-ceph-kernel|suite-cgroup-v2)$ ]]; then
   [ -e /dev/net/tun ] || lacks+=("/dev/net/tun: run modprobe tun, or start the container with --privileged")
   type ip nsenter >/dev/null 2>&1 || lacks+=("ip and nsenter: install iproute2 and util-linux")
 fi
-if [[ "$target" =~ ^(suite-ceph-kernel|suite-iscsi)$ ]]; then
+if [[ "$target" =~ ^(suite-ceph-kernel|suite-iscsi|suite-cgroup-v2)$ ]]; then
   [ "$(grep -s ^VERSION_CODENAME= /etc/os-release) $(uname -m)" = "VERSION_CODENAME=bookworm x86_64" ] ||
     lacks+=("Debian 12 on x86-64, whose kernel it boots: use a privileged container of golang:1.27-bookworm")
 fi

@@ -107,7 +107,12 @@ suite-failures: $(RIG) $(BIN)/stepped/ha-sidecar
 ##   real           What depends on a kubelet: each fence, Helm, PostgreSQL and CloudNativePG. 80 min.
 ##                  TESTFLAGS="-run TestX".
 suite-real: newest-kubelet $(REAL_RIG) $(POWER_RIG) $(CNPG_RIG) $(IMAGES)/ha-sidecar-ordinary.tar $(BIN)/helm3 $(BIN)/vcenter $(BIN)/snapshot-controller $(BIN)/gotestsum
-	CGO_ENABLED=0 $(call report,real,testname) $(REAL_TAG) -vet=off -count=1 -parallel 3 -timeout 5h ./test/suites/real $(TESTFLAGS)
+	CGO_ENABLED=0 $(call report,real,testname) $(REAL_TAG) -vet=off -count=1 -parallel 3 -timeout 5h -skip OnCgroupV2 ./test/suites/real $(TESTFLAGS)
+
+##   cgroup-v2      A node in QEMU with only cgroup v2 is fenced, under systemd and in a container. 15 min.
+##                  Needs Debian 12 on x86-64, and /dev/net/tun. CASES=systemd runs one. K8S=1.31.
+suite-cgroup-v2: kubelet $(REAL_RIG) $(addprefix $(BIN)/,kernels/complete debian-systemd nodehostinit)
+	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 3h -run 'TestNodeOnCgroupV2/$(CASES)' ./test/suites/real $(TESTFLAGS)
 
 ##   chaos          20 random faults under PostgreSQL. Up to 50 min. TESTFLAGS="-faults=4 -seed=7" K8S=1.31.
 suite-chaos: kubelet $(REAL_RIG)

@@ -137,13 +137,7 @@ func TestNetworkFenceHoldsUntilAReboot(t *testing.T) {
 	c.must(c.Machine(home).Partition(c.ctx))
 	old.awaitWrite()
 	w.awaitMoved(old.pod)
-	// The old pod still runs, and cannot write.
-	old.awaitLog("dd: ")
-	writes := strings.Count(old.log(), "written")
-	old.awaitLog("dd: ")
-	if strings.Count(old.log(), "written") != writes {
-		t.Errorf("the old pod writes after the fence:\n%s", old.log())
-	}
+	old.wantWritesRefused()
 
 	c.must(c.Machine(home).Reconnect(c.ctx))
 	c.await("the kubelet has unstaged the volume", func() bool { return slices.Contains(w.effects(), state.OpUnstage+"@"+home) })

@@ -11,6 +11,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -33,6 +34,8 @@ type usage struct {
 	fsType string
 	// export is a ReadWriteMany directory that every node can mount without an attachment.
 	export bool
+	// size is empty for the rig's usual size.
+	size string
 	// driver is empty for rig.Driver.
 	driver string
 	// change, if set, adapts the pod, whose only container runs writeScript.
@@ -110,6 +113,10 @@ func (c cluster) provision(prefix string, u usage) *workload {
 	})
 	c.must(err)
 	_, err = c.NewClaim(c.ctx, w.name, w.name, func(claim *v1.PersistentVolumeClaim) {
+		if u.size != "" {
+			claim.Spec.Resources.Requests[v1.ResourceStorage] = resource.MustParse(u.size)
+		}
+
 		if u.export {
 			claim.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadWriteMany}
 		} else if u.fsType == "" {
@@ -208,6 +215,18 @@ func (w *workload) awaitLog(text string) {
 func (w *workload) awaitWrite() {
 	w.t.Helper()
 	w.awaitLog("written")
+}
+
+// wantWritesRefused checks that the pod still runs, and cannot write.
+func (w *workload) wantWritesRefused() {
+	w.t.Helper()
+	w.awaitLog("dd: ")
+	writes := strings.Count(w.log(), "written")
+
+	w.awaitLog("dd: ")
+	if strings.Count(w.log(), "written") != writes {
+		w.t.Errorf("the old pod writes after the fence:\n%s", w.log())
+	}
 }
 
 // awaitMoved waits until the next pod writes on spare, with the data of writer.
