@@ -71,9 +71,9 @@ var hardware = []string{
 	"-m", "2560",
 	// With a newer processor, programs copy memory by an instruction that QEMU emulates byte by byte.
 	"-cpu", "Nehalem",
-	// While the guest is busy, its clock counts 1 ns for each instruction, and so falls behind. Otherwise a slow machine
+	// While the guest is busy, its clock counts 2 ns for each instruction, and so falls behind. Otherwise a slow machine
 	// would miss the kubelet's timeouts of a second, and spend all its time on the kubelet's periodic work.
-	"-icount", "shift=0,sleep=on",
+	"-icount", "shift=1,sleep=on",
 }
 
 // Config describes a Host.

@@ -61,7 +61,9 @@ func startGuestCluster(t *testing.T, shape nodehost.Shape) guestCluster {
 	// Periodic work is expensive in the guest, and its heartbeats are late while it is busy.
 	cfg := config(rig.Config{Dir: dir, Hosts: map[string]rig.Host{home: host}, Values: []string{"nodeMonitor.interval=5s"}})
 	cfg.NodeArgs = append(cfg.NodeArgs, "--node-status-update-frequency=10s")
-	cfg.ClusterArgs = append(cfg.ClusterArgs, "kube-controller-manager=--node-monitor-grace-period=90s")
+	cfg.ClusterArgs = append(cfg.ClusterArgs,
+		"kube-controller-manager=--node-monitor-grace-period=90s", "kube-apiserver=--default-unreachable-toleration-seconds=3600",
+	)
 
 	began := time.Now()
 	r := rig.StartTest(ctx, t, cfg)
