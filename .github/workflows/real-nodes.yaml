@@ -1,4 +1,4 @@
-# A release does not wait for these jobs: the runners have cgroup v2, on which the real nodes are untested.
+# A release does not wait for these jobs: the runners have cgroup v2, on which these suites are untested.
 name: Real nodes
 on:
   schedule:
