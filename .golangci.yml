@@ -193,9 +193,11 @@ linters:
       # The fences, the row of each in app, and the format of the network fence's record.
       - {path: '^(internal/fence|internal/controller/(power|network)fence|test)/|^(cmd/ha-sidecar/app|pkg/volume)/[a-z]+fence\.go$|_test\.go$', linters: [forbidigo], text: which kind it is}
       # All other files that name a kind: the records on a Node, the way PowerFence of status, and init's advice.
-      - {path: '^(pkg/hacontroller/fencers|internal/(plan/fences|moving/hold/fences|report/(permissions/denial|dependency/check)|cli/(statuscmd/screenpods|drill/screen|initcmd/storage)))\.go$', linters: [forbidigo], text: which kind it is}
+      - {path: '^(pkg/hacontroller/fencers|internal/(plan/fences|moving/hold/fences|node/nodestate/powerrecord|report/(permissions/denial|dependency/check)|cli/(statuscmd/screenpods|drill/screen|initcmd/storage)))\.go$', linters: [forbidigo], text: which kind it is}
       # It declares the values.
       - {path: ^pkg/volume/names\.go, linters: [forbidigo], text: OutOfServiceValue}
+      # Clusters still have objects with the API's deprecated fields, such as in-tree volumes.
+      - {linters: [staticcheck], text: 'SA1019: \(?k8s\.io/api/'}
       # The name may be followed by a colon.
       - {linters: [revive], text: "should be of the form"}
       # Inside a synctest bubble, time.Sleep only advances the fake clock.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 	coordinationv1 "k8s.io/api/coordination/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/tools/leaderelection"
 
@@ -121,7 +122,7 @@ func (o *Options) validateLeader(errs *flagErrors) {
 		l.RenewDeadline, leaderelection.JitterFactor, l.RetryPeriod)
 
 	for key, value := range l.Labels {
-		errs.addFirst(append(validation.IsQualifiedName(key), validation.IsValidLabelValue(value)...), "--leader-election-labels: %s=%s is not a valid label", key, value)
+		errs.addFirst(append(content.IsLabelKey(key), content.IsLabelValue(value)...), "--leader-election-labels: %s=%s is not a valid label", key, value)
 	}
 	if l.Namespace != "" {
 		errs.addFirst(validation.IsDNS1123Label(l.Namespace), "--leader-election-namespace=%s: not a valid namespace", l.Namespace)

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
@@ -106,7 +107,7 @@ func (o *options) check() error {
 		return errors.New("--values=-: to print the values, use -o values")
 	case o.namespace != "" && len(validation.IsDNS1123Label(o.namespace)) > 0:
 		return fmt.Errorf("--namespace=%s: not the name of a namespace", o.namespace)
-	case len(validation.IsValidLabelValue(o.driver)) > 0:
+	case len(content.IsLabelValue(o.driver)) > 0:
 		return fmt.Errorf("--driver=%s: not the name of a CSI driver; take it from kubectl get csidrivers", o.driver)
 	}
 	return release.CheckImage(o.image)

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/validation"
 	storageinformers "k8s.io/client-go/informers/storage/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/component-base/metrics"
@@ -112,7 +112,7 @@ func (cfg Config) validate() error {
 	for name, value := range map[string]string{"DriverName": cfg.DriverName, "ManagedBy": cfg.ManagedBy} {
 		if value == "" {
 			errs = append(errs, fmt.Errorf("%s must be set", name))
-		} else if problems := validation.IsValidLabelValue(value); len(problems) > 0 {
+		} else if problems := content.IsLabelValue(value); len(problems) > 0 {
 			errs = append(errs, fmt.Errorf("%s is %q, which is not a valid label value: %s", name, value, strings.Join(problems, ", ")))
 		}
 	}

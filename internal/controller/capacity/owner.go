@@ -6,9 +6,9 @@ import (
 	"hash/fnv"
 
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/klog/v2"
 
@@ -33,11 +33,11 @@ const (
 func ManagedBy(node string) string {
 	const hashLength = 8
 	full := ManagedByCentral + "-" + node
-	if len(full) <= validation.LabelValueMaxLength {
+	if len(full) <= content.LabelValueMaxLength {
 		return full
 	}
 
-	keep := validation.LabelValueMaxLength - len(node) - hashLength - 2
+	keep := content.LabelValueMaxLength - len(node) - hashLength - 2
 	if keep <= 0 {
 		return ManagedByCentral + "-" + shortHash(full)
 	}

@@ -6,10 +6,10 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/validation"
 	"pgregory.net/rapid"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -34,7 +34,7 @@ func TestManagedByIsALabelValue(t *testing.T) {
 	}
 	rapid.Check(t, func(t *rapid.T) {
 		name := rapid.StringMatching(`[a-z0-9]([a-z0-9.-]{0,250}[a-z0-9])?`).Draw(t, "node")
-		if errs := validation.IsValidLabelValue(ManagedBy(name)); len(errs) > 0 {
+		if errs := content.IsLabelValue(ManagedBy(name)); len(errs) > 0 {
 			t.Fatalf("%s: %v", ManagedBy(name), errs)
 		}
 	})

@@ -40,8 +40,9 @@ const (
 	Passed Outcome = "Passed"
 	// Failed means that the method does not end the boot of its node.
 	Failed Outcome = "Failed"
-	// WrongMachine and NotPermitted come from an agent's report, and are not stored.
+	// WrongMachine means that an agent names another machine. It is not stored.
 	WrongMachine Outcome = "WrongMachine"
+	// NotPermitted means that an agent reports no right to switch the machine. It is not stored either.
 	NotPermitted Outcome = "NotPermitted"
 )
 

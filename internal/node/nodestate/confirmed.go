@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 )
 
 // confirmedPrefix and a boot ID are the value of a confirmation's taint, in format version 1. It differs from a
@@ -14,7 +14,7 @@ const confirmedPrefix = "confirmed-off."
 // ConfirmationTaint records that a user has seen a boot end. fits is false if no taint can name that boot.
 func ConfirmationTaint(bootID string) (taint v1.Taint, fits bool) {
 	taint = v1.Taint{Key: OutOfServiceKey, Value: confirmedPrefix + bootID, Effect: v1.TaintEffectNoExecute}
-	return taint, len(validation.IsValidLabelValue(taint.Value)) == 0
+	return taint, len(content.IsLabelValue(taint.Value)) == 0
 }
 
 // IsConfirmation reports whether confirm-off has set a taint, for any boot.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -45,7 +45,7 @@ func WithFenceTaint(node *v1.Node, bootID string, now time.Time) []v1.Taint {
 
 // FitsFenceTaint reports whether a taint can name a boot.
 func FitsFenceTaint(bootID string) bool {
-	return bootID != "" && len(validation.IsValidLabelValue(volume.PowerTaintValue(bootID))) == 0
+	return bootID != "" && len(content.IsLabelValue(volume.PowerTaintValue(bootID))) == 0
 }
 
 // HasFenceTaint reports whether a machine fence has tainted a node, for any boot.

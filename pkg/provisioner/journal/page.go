@@ -13,9 +13,9 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/klog/v2"
 )
 
@@ -85,7 +85,7 @@ func (p *page) setRecords(records map[string]string) {
 
 // labelValue fits a name into a label.
 func labelValue(name string) string {
-	if len(validation.IsValidLabelValue(name)) == 0 {
+	if len(content.IsLabelValue(name)) == 0 {
 		return name
 	}
 	sum := sha256.Sum256([]byte(name))

@@ -8,8 +8,8 @@ import (
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 )
 
@@ -47,10 +47,10 @@ func Check(accessible []*csi.Topology) error {
 	var errs []error
 	for _, t := range accessible {
 		for _, key := range slices.Sorted(maps.Keys(t.GetSegments())) {
-			for _, problem := range validation.IsQualifiedName(key) {
+			for _, problem := range content.IsLabelKey(key) {
 				errs = append(errs, fmt.Errorf("the topology key %q is not a valid label key: %s", key, problem))
 			}
-			for _, problem := range validation.IsValidLabelValue(t.GetSegments()[key]) {
+			for _, problem := range content.IsLabelValue(t.GetSegments()[key]) {
 				errs = append(errs, fmt.Errorf("the value %q of the topology key %q is not a valid label value: %s", t.GetSegments()[key], key, problem))
 			}
 		}

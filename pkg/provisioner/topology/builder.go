@@ -8,8 +8,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/util/validation"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 )
@@ -94,7 +94,7 @@ func (b *Builder) selected(name string) (keys []string, segment map[string]strin
 		return nil, nil, fmt.Errorf("CSINode %q has no topologyKeys for driver %q: check that the driver's node plugin runs on that node and reports accessible_topology", name, b.cfg.DriverName)
 	}
 	for _, key := range keys {
-		if errs := validation.IsQualifiedName(key); len(errs) > 0 {
+		if errs := content.IsLabelKey(key); len(errs) > 0 {
 			return nil, nil, fmt.Errorf("CSINode %q has for driver %q the topology key %q, which is not a valid label key (%s): the driver's node plugin has to report another one", name, b.cfg.DriverName, key, errs[0])
 		}
 	}

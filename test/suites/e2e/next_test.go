@@ -35,7 +35,7 @@ func TestNextLinesLeadFromTheInstallToAFailover(t *testing.T) {
 	db := w.startOn(ctx, t, pv, "node-1")
 	_, err = w.Client.PolicyV1().PodDisruptionBudgets(rig.Namespace).Create(ctx, &policyv1.PodDisruptionBudget{
 		ObjectMeta: metav1.ObjectMeta{Name: "all"},
-		Spec:       policyv1.PodDisruptionBudgetSpec{MaxUnavailable: new(intstr.FromInt(0)), Selector: &metav1.LabelSelector{}},
+		Spec:       policyv1.PodDisruptionBudgetSpec{MaxUnavailable: new(intstr.FromInt32(0)), Selector: &metav1.LabelSelector{}},
 	}, metav1.CreateOptions{})
 	rig.Must(t, err)
 

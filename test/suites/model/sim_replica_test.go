@@ -197,7 +197,7 @@ func (r *replica) runEagerFence(ctx context.Context) error {
 	})
 	monitor := must(health.New(health.Config{Drivers: volume.ClusterDrivers(nil, nil), Client: client, Informers: shared, LeaseInformer: leases, Leases: nodes}))
 	cfg := powerfence.Config{
-		File: r.w.path, MaxFailingNodes: intstr.FromInt(maxFailing), Namespace: namespace, Planner: eagerPlanner{}, Heartbeats: nodes, IsLeader: r.leads.Load,
+		File: r.w.path, MaxFailingNodes: intstr.FromInt32(maxFailing), Namespace: namespace, Planner: eagerPlanner{}, Heartbeats: nodes, IsLeader: r.leads.Load,
 		Client: client, Informers: shared, LeaseInformer: leases, Recorder: &record.FakeRecorder{}, Subject: &v1.ObjectReference{},
 	}
 	if r.w.eagerHeartbeats {

@@ -83,7 +83,7 @@ func startSlowQuorum(t *testing.T, hasBudget bool) slowQuorum {
 	if hasBudget {
 		_, err := c.Client.PolicyV1().PodDisruptionBudgets(rig.Namespace).Create(c.ctx, &policyv1.PodDisruptionBudget{
 			ObjectMeta: metav1.ObjectMeta{Name: template.Name},
-			Spec:       policyv1.PodDisruptionBudgetSpec{MaxUnavailable: new(intstr.FromInt(1)), Selector: &metav1.LabelSelector{MatchLabels: template.Labels}},
+			Spec:       policyv1.PodDisruptionBudgetSpec{MaxUnavailable: new(intstr.FromInt32(1)), Selector: &metav1.LabelSelector{MatchLabels: template.Labels}},
 		}, metav1.CreateOptions{})
 		c.must(err)
 	}
