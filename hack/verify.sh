@@ -18,12 +18,11 @@ versions() {
     END {for (name in required) print name, (name in replaced ? replaced[name] : required[name])}' "$1/go.mod" | LC_ALL=C sort
 }
 # Go compiles client-go again for a module in which it, or anything that it imports, has another version.
-for module in localcluster tools test/bench/peers/{attacher,provisioner,resizer,snapshotter}; do
-  different=$(LC_ALL=C join <(versions .) <(versions "$module") | awk '$2 != $3 {print "  " $1 " is " $3 ", not " $2}')
-  if [ -n "$different" ]; then
-    echo "go.mod of $module must have the same versions as the root module:"; echo "$different"; fail=1
-  fi
-done
+# tools and the peers keep the client-go that their releases were written for.
+different=$(LC_ALL=C join <(versions .) <(versions localcluster) | awk '$2 != $3 {print "  " $1 " is " $3 ", not " $2}')
+if [ -n "$different" ]; then
+  echo "go.mod of localcluster must have the same versions as the root module:"; echo "$different"; fail=1
+fi
 if [ -x bin/ha-sidecar ] && ! ./hack/flags.sh | diff -q docs/reference/flags.md - >/dev/null; then
   echo "docs/reference/flags.md is stale: run make generate"; fail=1
 fi
