@@ -54,6 +54,8 @@ type Cluster struct {
 	successors map[*v1.Pod]*successor
 	// labelled has the sorted names of the nodes, by key and value of a label.
 	labelled map[string]map[string][]string
+	// before138 is the result of isBefore138, or nil until it is needed.
+	before138 *bool
 }
 
 // New makes a Cluster of the objects.

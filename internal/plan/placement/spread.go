@@ -5,6 +5,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/version"
 )
 
 // spread is a topology spread constraint that must be met.
@@ -95,10 +96,28 @@ func (m *member) filterSpread(s *nodeState) string {
 
 // weight is 1 for a pod that a constraint counts.
 func (m *member) weight(sp *spread, pod *v1.Pod) int {
-	if pod.Namespace == m.pod.Namespace && !sp.pods.Empty() && sp.pods.Matches(labels.Set(pod.Labels)) {
+	if sp.pods.Empty() && m.g.c.isBefore138() {
+		return 0
+	}
+
+	if pod.Namespace == m.pod.Namespace && sp.pods.Matches(labels.Set(pod.Labels)) {
 		return 1
 	}
 	return 0
+}
+
+// isBefore138 reports whether all kubelets are older than Kubernetes 1.38, from which on the scheduler counts every pod of
+// the namespace for an empty labelSelector. No kubelet is newer than the control plane, so one of 1.38 shows that version.
+func (c *Cluster) isBefore138() bool {
+	if c.before138 == nil {
+		c.before138 = new(true)
+		for _, node := range c.nodes {
+			if v, err := version.ParseGeneric(node.Status.NodeInfo.KubeletVersion); err != nil || v.AtLeast(version.MajorMinor(1, 38)) {
+				c.before138 = new(false)
+			}
+		}
+	}
+	return *c.before138
 }
 
 // count fills in the domains of a constraint.
